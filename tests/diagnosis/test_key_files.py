@@ -1,8 +1,12 @@
 """A file of keys is read as it or the user says, or refused."""
 
+import json
+import re
+from dataclasses import asdict
+
 import pytest
 
-from kvorum.diagnosis.key_files import ImportChoices, KeyFile, KeyFileError, exported_line
+from kvorum.diagnosis.key_files import FilePosition, ImportChoices, KeyFile, KeyFileError, exported_line
 from kvorum.proto.kv_pb2 import KeyValue
 
 VALUES = {b"a": 'gr\u00fcn "\u2028\r\n'.encode(), b"b": b"", b"c\xff": b"\xfe\0\1"}
@@ -13,8 +17,29 @@ LEASED = RECORD.replace("}", ',"lease":"7"}')
 ONE = {b"a": b"1"}
 
 
+def in_pieces(data, choices, size):
+    """Read as the console does. A browser keeps the position between two pieces."""
+    values, position, ends = {}, "{}", [*range(4, len(data), size), len(data)]
+    for start, end in zip([0, *ends], ends, strict=False):
+        at = FilePosition(**json.loads(position))
+        values |= KeyFile(data[start:end], choices, at, is_last=end == len(data)).values
+        position = json.dumps(asdict(at))
+        assert len(at.rest) < 300 or len(data) > 10_000
+    return values
+
+
 def read(text, **choices):
-    return KeyFile(text.encode(), ImportChoices(**choices)).values
+    """Read a file at once, and check that pieces give the same result."""
+    data, chosen = text.encode(), ImportChoices(**choices)
+    try:
+        values = KeyFile(data, chosen).values
+    except KeyFileError as error:
+        if "repeat" not in str(error):
+            with pytest.raises(KeyFileError, match=f"^{re.escape(str(error))}$"):
+                in_pieces(data, chosen, max(7, len(data) // 100))
+        raise
+    assert in_pieces(data, chosen, 1) == values
+    return values
 
 
 def exported(is_text):
@@ -28,6 +53,7 @@ def test_an_export_is_read_whole_or_not_at_all(is_text):
     for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-be"):
         joined = text.replace("\n", "\r\n \r\n").encode(encoding) * 2
         assert KeyFile(joined, ImportChoices()).values == VALUES
+        assert in_pieces(joined, ImportChoices(), 3) == VALUES
     for length in range(len(text) - 1):
         with pytest.raises(KeyFileError):
             read(text[:length])
@@ -59,6 +85,24 @@ def test_the_user_decides_what_a_file_leaves_open(text, choice, answer, values):
         read(text)
     assert refusal.value.choice == choice
     assert read(text, **{choice: answer}) == values
+
+
+@pytest.mark.parametrize("indent", [None, 1])
+def test_a_long_document_is_read_in_pieces(indent):
+    texts = {f"k{number}": 'a", [ü' for number in range(9)}
+    records = [{"key": key, "value": value, "encoding": "text"} for key, value in texts.items()]
+    empty = [json.loads(NO_VALUE)] * 3
+    values = {key.encode(): value.encode() for key, value in texts.items()}
+    for document, expected in [
+        ({"text": texts}, values),
+        (records, values),
+        ({"count": 12, "header": {"revision": 2}, "kvs": empty + records}, values | {b"a": b""}),
+    ]:
+        text = json.dumps(document, indent=indent)
+        assert read(f"{text}\n{text}") == expected
+        for wrong in (text[:-3], text.replace('"k7"', "k7"), text.replace('"k7"', '""')):
+            with pytest.raises(KeyFileError):
+                read(f"{text}\n{wrong}")
 
 
 def test_files_that_say_what_they_hold():

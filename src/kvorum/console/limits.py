@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from kvorum.diagnosis.limits import BATCH_BYTES as BATCH_BYTES
+from kvorum.diagnosis.limits import BATCH_OPERATIONS as BATCH_OPERATIONS
 from kvorum.diagnosis.limits import HTTP_BYTES as HTTP_BYTES
 from kvorum.diagnosis.limits import PAGE_BYTES as PAGE_BYTES
 from kvorum.diagnosis.limits import ROWS as ROWS
@@ -86,20 +88,14 @@ SIZED_RANGES: Final = 600
 # --- changes to many keys -----------------------------------------------------------------------------------
 SELECTED_ROWS: Final = 10_000
 """Keys and branches in one selection. Each takes at least one read."""
-IMPORTED_KEYS: Final = 4096
-"""Keys of a file in one call of its preview."""
-IMPORTED_BYTES: Final = 4 * 1024 * 1024
-"""Their size, which must fit into ``CALL_BYTES``."""
+PLANNED_KEYS: Final = 1024
+"""Keys that a preview gathers before it divides them into transactions."""
+PLANNED_BYTES: Final = 4 * 1024 * 1024
+"""Their size. Even as the longest JSON it fits into ``CALL_BYTES``."""
 NEW_PREFIX_BYTES: Final = 4096
 """The new prefix of copied keys. A preview keeps it once for each key of a slice."""
-SAMPLE_KEYS: Final = 5
-"""Keys that a preview names for each of its groups."""
 READ_PER_WANTED_KEY: Final = 8
 """Keys that a preview reads at most to look up one. Above that, a read of its own is cheaper."""
-BATCH_OPERATIONS: Final = 1024
-"""Operations in one transaction, if ``--max-txn-ops`` allows as many. Other writes wait for it."""
-BATCH_BYTES: Final = 1536 * 1024
-"""The request of such a transaction: the default of ``--max-request-bytes``. A larger key is sent alone."""
 BATCH_KEYS: Final = 10_000
 """Keys that one transaction deletes. A million would stop all other writes for seconds."""
 BATCH_STORED_BYTES: Final = 32 * 1024 * 1024
@@ -125,6 +121,10 @@ PERIOD_SECONDS: Final = 30.0
 """The longest time for one period. etcd reads all later history again and again, while writes wait."""
 DELETION_BYTES: Final = 96 * 1024 * 1024
 """The largest answer with deletions: a million keys of 85 bytes. Fragments would take etcd many minutes."""
+PART_KEYS: Final = 8
+"""Keys from which a revision counts as a part that another one continues. Clients delete few in any order."""
+PART_REVISIONS: Final = 10_000
+"""Revisions of other clients between two parts of a deletion: a second of a very busy cluster."""
 HISTORY_READERS: Final = 2
 """Periods that are read at the same time. Each may take four times DELETION_BYTES of memory."""
 

@@ -14,21 +14,30 @@ Each exported record has the ``count`` of all, which reveals a file that was cut
 Base64 also has a ``crc32``, which reveals a word that was typed in place of its key or value.
 """
 
+import codecs
 import json
 import re
 import zlib
 from base64 import b64decode, b64encode
 from collections import Counter
 from collections.abc import Collection, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, final
 
 from kvorum.base.golang import quote
+from kvorum.diagnosis import limits
 from kvorum.proto import kv_pb2 as mvccpb
 
 EMPTY_EXPORT: Final = '{"count":0}'
 """An export without keys. An empty file is what a failed export leaves."""
 _CONTENT: Final = re.compile(r"[^\s\ufeff]")
 """Files that were joined have byte order marks in the middle."""
+_LONG_PART: Final = re.compile(r'\[|\{\s*"text"\s*:\s*\{|\{(?:[^][{}]|\{[^{}]*\}){0,1000}?"kvs"\s*:\s*\[')
+"""A document up to its first record or key."""
+_SPACE: Final = re.compile(r"\s*")
+_COLON: Final = re.compile(r"\s*:\s*")
+_COMMA: Final = re.compile(r"\s*,")
 _RESPONSE_FIELDS: Final = frozenset(("header", "kvs", "more", "count"))
 _RECORD_FIELDS: Final = frozenset(
     (
@@ -78,18 +87,53 @@ class KeyFileError(Exception):
 
 
 @final
-class KeyFile:
-    """The ``values`` of a whole file by key. Raises KeyFileError with the place of the first mistake."""
+@dataclass
+class FilePosition:
+    """All that one piece of a file leaves for the next one. It has only types of JSON."""
 
-    def __init__(self, data: bytes, choices: ImportChoices) -> None:
+    codec: str = ""
+    undecoded: str = ""
+    """The bytes of an incomplete character, in hexadecimal."""
+    byte_order: int = 0
+    rest: str = ""
+    """An incomplete document, without the records that were taken from it."""
+    line: int = 1
+    """The line in which that document begins."""
+    taken: int = 0
+    taken_lines: int = 0
+    has_values: bool = False
+    """Whether a record of the current response has a value. Then it is not from ``--keys-only``."""
+    without_value: str = ""
+    """The place of the first one that has none."""
+    has_documents: bool = False
+    counts: dict[str, int] = field(default_factory=dict)
+    """How many records have each ``count``. Several exports may have been joined."""
+
+
+@final
+class KeyFile:
+    """The ``values`` of a file by key. Raises KeyFileError with the place of the first mistake.
+
+    ``data`` may be a piece of the file, with the ``position`` of the piece before it. The memory then does
+    not grow with the file, but the caller must look for keys that several pieces have.
+    """
+
+    def __init__(
+        self,
+        data: bytes,
+        choices: ImportChoices,
+        position: FilePosition | None = None,
+        *,
+        is_last: bool = True,
+    ) -> None:
         self._choices: Final = choices
-        self._counts: Final[Counter[int]] = Counter()
-        """How many records have each ``count``. Several exports may have been joined."""
+        self._decode: Final = json.JSONDecoder(object_pairs_hook=_object).raw_decode
+        self.position: Final = position or FilePosition()
         self.values: Final[dict[bytes, bytes]] = {}
         self.skipped = 0
         """The number of leased keys that the user has chosen to leave out."""
-        place = ""
-        for place, document in _documents(data):
+        for place, document in self._documents(self._text(data, is_last), is_last):
+            self.position.has_documents = True
             if isinstance(document, list):
                 self._add_records(document, place)
             elif not isinstance(document, dict) or document.keys() & {"key", "key_base64"}:
@@ -100,11 +144,68 @@ class KeyFile:
                 self._add_response(document, place)
             elif document != {"count": 0}:
                 self._add_record(document, place)
-        if not place:
+        if is_last and not self.position.has_documents:
             self._note_partial("the input is empty, as after an export that has failed")
-        for count, found in self._counts.items():
-            if found % count:
+        for count, found in self.position.counts.items():
+            if is_last and found % int(count):
                 self._note_partial(f"the input was cut off or edited: it has {found} of {count} keys")
+
+    def _text(self, data: bytes, is_last: bool) -> str:
+        at = self.position
+        decoder = codecs.getincrementaldecoder(at.codec or json.detect_encoding(data))()
+        if at.codec:
+            decoder.setstate((bytes.fromhex(at.undecoded), at.byte_order))
+        try:
+            text = at.rest + decoder.decode(data, is_last)
+        except UnicodeDecodeError as error:
+            line = at.line + at.taken_lines + at.rest.count("\n") + error.object.count(b"\n", 0, error.start)
+            raise KeyFileError(f"line {line} is not valid UTF-8 or UTF-16") from None
+        undecoded, at.byte_order = decoder.getstate()
+        at.codec, at.undecoded, at.rest = at.codec or json.detect_encoding(data), undecoded.hex(), ""
+        return text
+
+    def _documents(self, text: str, is_last: bool) -> Iterator[tuple[str, Any]]:
+        """Yield each complete JSON value with its first line."""
+        at, start, end = self.position, 0, 0
+        while found := _CONTENT.search(text, end):
+            at.line += text.count("\n", start, found.start())
+            start, place = found.start(), f"line {at.line}"
+            try:
+                document, end = self._decode(text, start)
+            except (ValueError, RecursionError) as error:
+                problem = str(error)
+                if isinstance(error, json.JSONDecodeError):
+                    line = at.line + at.taken_lines + text.count("\n", start, error.pos)
+                    problem = f"{error.msg.removesuffix(' at')} in line {line}"
+                    if not is_last:  # the next piece may complete it
+                        at.rest = self._take_records(text[start:], place)
+                        if len(at.rest) <= limits.RECORD_CHARACTERS:
+                            return
+                raise KeyFileError(f"{place} does not begin complete and valid JSON: {problem}") from None
+            yield place, document
+            at.line += at.taken_lines
+            at.taken, at.taken_lines, at.has_values, at.without_value = 0, 0, False, ""
+        at.line += text.count("\n", start)
+
+    def _take_records(self, text: str, place: str) -> str:
+        """Add the complete records of an incomplete document. Returns the document without them."""
+        if not (head := _LONG_PART.match(text)):
+            return text
+        has_names, end = head[0].endswith("{"), head.end()
+        with suppress(ValueError, RecursionError):
+            while True:
+                name, after = "", _after(_SPACE, text, end)
+                if has_names:
+                    name, after = self._decode(text, after)
+                    after = _after(_COLON, text, after)
+                item, after = self._decode(text, after)
+                end = _after(_COMMA, text, after)
+                if has_names:
+                    self._add_text(name, item, place)
+                else:
+                    self._add_records([item], place, is_response=head[0] != "[")
+        self.position.taken_lines += text.count("\n", head.end(), end)
+        return head[0] + text[end:]
 
     def _note_partial(self, problem: str) -> None:
         if not self._choices.partial:
@@ -115,25 +216,40 @@ class KeyFile:
         if not isinstance(document["text"], dict):
             raise KeyFileError(f'{place} has no object with keys and values in "text"')
         for name, text in document["text"].items():
-            key = _bytes(name, "text", f"a key in {place}")
-            self._put(key, _bytes(text, "text", f"the value of {quote(key)}"), place)
+            self._add_text(name, text, place)
+
+    def _add_text(self, name: object, text: object, place: str) -> None:
+        key = _bytes(name, "text", f"a key in {place}")
+        self._put(key, _bytes(text, "text", f"the value of {quote(key)}"), place)
 
     def _add_response(self, response: dict[str, Any], place: str) -> None:
         _check_fields(response, _RESPONSE_FIELDS, place)
         records, count = response.get("kvs", []), _number(response, "count", place)
         if not isinstance(records, list) or not all(isinstance(record, dict) for record in records):
             raise KeyFileError(f'{place} has no list of keys in "kvs"')
-        if count and not records:
+        at = self.position
+        if count and not records and not at.taken:
             raise KeyFileError(f"{place} counts {count} keys but has none, as after --count-only")
-        if response.get("more") or count > len(records):
+        if response.get("more") or count > at.taken + len(records):
             self._note_partial(f"{place} has only a part of the keys, as after --limit")
-        if any("value" in record for record in records):  # so it is not from --keys-only
-            records = [{"value": ""} | one if "mod_revision" in one else one for one in records]
-        self._add_records(records, place)
+        self._add_records(records, place, is_response=True)
+        if at.without_value and not at.has_values:
+            self._note_no_value(at.without_value)
 
-    def _add_records(self, records: list[Any], place: str) -> None:
-        for number, record in enumerate(records, 1):
-            self._add_record(record, f"item {number} of the list in {place}")
+    def _add_records(self, records: list[Any], place: str, *, is_response: bool = False) -> None:
+        at = self.position
+        for record in records:
+            at.taken += 1
+            item = f"item {at.taken} of the list in {place}"
+            if is_response and isinstance(record, dict):
+                at.has_values |= "value" in record
+                if "mod_revision" in record and not record.keys() & {"value", "value_base64"}:
+                    record["value"], at.without_value = "", at.without_value or item
+            self._add_record(record, item)
+
+    def _note_no_value(self, place: str) -> None:
+        if not self._choices.empty_values:
+            raise KeyFileError(f"{place} has no value, as after --keys-only", "empty_values")
 
     def _add_record(self, record: Any, place: str) -> None:
         if not isinstance(record, dict):
@@ -141,15 +257,14 @@ class KeyFile:
         _check_fields(record, _RECORD_FIELDS, place)
         encoding = self._encoding(record, place)
         if not record.keys() & {"value", "value_base64"}:
-            if not self._choices.empty_values:
-                raise KeyFileError(f"{place} has no value, as after --keys-only", "empty_values")
+            self._note_no_value(place)
             record["value"] = ""
         key, value = _field(record, "key", encoding, place), _field(record, "value", encoding, place)
         is_changed = "crc32" in record and _number(record, "crc32", place) != zlib.crc32(key + value)
         if is_changed and not self._choices.encoding:
             raise KeyFileError(f"{place} was changed after its export, and may not be Base64", "encoding")
         if count := _number(record, "count", place):
-            self._counts[count] += 1
+            self.position.counts[str(count)] = self.position.counts.get(str(count), 0) + 1
         if _number(record, "lease", place) and self._choices.leased != "permanent":
             if self._choices.leased != "skip":
                 raise KeyFileError(
@@ -219,20 +334,7 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return fields
 
 
-def _documents(data: bytes) -> Iterator[tuple[str, Any]]:
-    """Yield each JSON value with its first line."""
-    try:
-        text = data.decode(json.detect_encoding(data))
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise KeyFileError(f"line {line} is not valid UTF-8 or UTF-16") from None
-    decoder = json.JSONDecoder(object_pairs_hook=_object)
-    line, start, end = 1, 0, 0
-    while found := _CONTENT.search(text, end):
-        line += text.count("\n", start, found.start())
-        start = found.start()
-        try:
-            document, end = decoder.raw_decode(text, start)
-        except (ValueError, RecursionError) as error:
-            raise KeyFileError(f"line {line} does not begin complete and valid JSON: {error}") from None
-        yield f"line {line}", document
+def _after(expected: re.Pattern[str], text: str, start: int) -> int:
+    if not (found := expected.match(text, start)):
+        raise ValueError
+    return found.end()

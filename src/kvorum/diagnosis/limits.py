@@ -30,6 +30,14 @@ SLICE_BYTES: Final = 4 * 1024 * 1024
 CHEAP_COUNT_KEYS: Final = 2000
 """Remaining keys up to which a read extends to the end of the range. A member counts them in about 1 ms."""
 
+# --- changes to many keys -----------------------------------------------------------------------------------
+BATCH_OPERATIONS: Final = 1024
+"""Operations in one transaction, if ``--max-txn-ops`` allows as many. Other writes wait for it."""
+BATCH_BYTES: Final = 1536 * 1024
+"""The request of such a transaction: the default of ``--max-request-bytes``. A larger key is sent alone."""
+RECORD_CHARACTERS: Final = 16 * 1024 * 1024
+"""One key of a file that is read in pieces. A value of 10 MiB fits in Base64."""
+
 # --- space --------------------------------------------------------------------------------------------------
 SPACE_ROWS: Final = 10_000
 """Rows in each list of a survey."""

@@ -3,15 +3,17 @@
 import json
 from base64 import b64encode
 from collections import Counter
+from functools import partial
 from typing import Any
 
 import pytest
 
 from kvorum.client import EVERYTHING, Client, Delete, Operation, Put, prefix
-from kvorum.console import limits
+from kvorum.diagnosis.key_changes import WRITES
 from tests.client.root import enable_root
 from tests.conftest import StartMember
 from tests.console.keys.test_tree import put_all
+from tests.console.operating import grant
 from tests.support.clients.console import Console, RefusedCallError
 from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
@@ -23,26 +25,30 @@ class Preview:
     """The messages of a preview, added up as the page does it."""
 
     def __init__(self, console: Console, kind: str, login: str = "", **fields: Any) -> None:
-        self.console, self.kind, self.fields = console, kind, fields | {"login": login}
-        self.groups: Counter[str] = Counter()
-        self.batches: list[Any] = []
-        with console.stream(
-            f"plan_{kind}", **self.fields, **console.call("request_limits", login=login)
-        ) as messages:
-            for message in messages:
-                if "error" in message:
-                    raise RefusedCallError(message["message"])
-                self.batches += message["batches"]
-                self.groups.update({name: group["keys"] for name, group in message["groups"].items()})
+        self.console, self.fields = console, console.call("request_limits", login=login) | {"login": login}
+        with console.stream(f"plan_{kind}", **self.fields, **fields) as stream:
+            messages = list(stream)
+        if messages and "error" in messages[-1]:
+            raise RefusedCallError(messages[-1]["message"])
+        self.rows = [row for message in messages for row in message.get("rows", ())]
+        self.groups = Counter(row["kind"] for row in self.rows)
+        self.batches = [one for one in messages if "rows" in one and one["rows"][0]["kind"] in WRITES]
+        self.skipped: dict[str, str] = {}
+
+    def write_batch(self, batch: Any) -> Any:
+        is_continued = batch is not self.batches[-1]
+        answer = self.console.call("write_batch", **self.fields, **batch, is_continued=is_continued)
+        self.skipped |= {one["key"]: one["kind"] for one in answer["skipped"]}
+        return answer
 
     def write(self) -> int:
         """Send all batches, and return the number of changed keys."""
-        given = {item["key"]: item for item in self.fields.get("items", ())}
-        batches = ([item | given.get(item["key"], {}) for item in batch["items"]] for batch in self.batches)
-        return sum(
-            self.console.call(f"{self.kind}_batch", **self.fields | {"items": items})["keys"]
-            for items in batches
-        )
+        return sum(self.write_batch(batch)["written"] for batch in self.batches)
+
+
+def imported(console: Console, content: dict[str, str] | bytes, **more: Any) -> Preview:
+    piece = b64encode(content if isinstance(content, bytes) else json.dumps({"text": content}).encode())
+    return Preview(console, "import", **{"encoding": "", "leased": ""} | more, piece=piece, is_last=True)
 
 
 def branches(*prefixes: str) -> list[dict[str, object]]:
@@ -79,61 +85,93 @@ def test_an_export_is_what_etcdctl_prints(console: Console, client: Client, memb
         expected = printed(member)
     overlapping = [{"key": "\xff"}, *branches("a/1", "\0", "a/", "\xff", "a/"), {"key": "a/5"}]
     for selected in (overlapping, overlapping + branches("")):
-        assert export(console, selected=selected, revision=then) == expected
+        assert export(console, selected=selected, revision=then).replace(b',"value":""', b"") == expected
 
 
-def test_a_large_deletion_stops_at_a_changed_key(console: Console, client: Client) -> None:
-    count = limits.BATCH_KEYS + 1
-    put_all(client, [b"a", b"a0", *(b"a/%05d" % number for number in range(count))])
+def test_every_export_can_be_imported(console: Console, client: Client) -> None:
+    assert not imported(console, export(console, selected=branches(""))).rows
+    client.put("empty", "")
+    assert imported(console, export(console, selected=branches(""))).groups == {"unchanged": 1}
+
+
+def test_a_deletion_in_parts_is_restored_whole(console: Console, client: Client) -> None:
+    put_all(client, (b"%s/%02d" % (name, number) for name in (b"a", b"z") for number in range(20)))
+    put_all(client, [b"y", *(b"m/%03d" % number for number in range(255))])
+    client.delete(prefix("a/"))
+    preview = Preview(console, "delete", selected=[{"key": f"m/{number:03}"} for number in range(255)])
+    client.put("m/200", "changed")
+    revisions = []
+    for batch in preview.batches:
+        preview.write_batch(batch)
+        revisions.append(client.put("y", "").revision - 1)
+        client.delete("y")
+    unrelated = client.delete(prefix("z/")).revision
+    assert (len(revisions), preview.skipped) == (3, {"m/200": "changed"})
+    assert Preview(console, "restore", prefix="", revision=unrelated).groups == {"restore": 20}
+    client.put("m/000", "again")
+    for revision in revisions:
+        preview = Preview(console, "restore", prefix="", revision=revision)
+        assert preview.groups == {"restore": 253, "exists": 1}
+    client.compact(unrelated)
+    assert (preview.write(), client.count(EVERYTHING)) == (253, 255)
+    with pytest.raises(RefusedCallError, match="have been compacted"):
+        Preview(console, "restore", prefix="", revision=unrelated)
+
+
+def test_a_deletion_spares_new_and_changed_keys(console: Console, client: Client) -> None:
+    put_all(client, (b"a/%03d" % number for number in range(300)))
     preview = Preview(console, "delete", selected=branches("a/"))
-    assert preview.groups == {"deleted": count}
-    _, second = preview.batches
-    client.put(second["last"], "changed")
-    with pytest.raises(RefusedCallError, match="409 conflict"):
-        preview.write()
-    left = client.range(prefix("a/"), limit=1)
-    assert (left[0].name, left.total) == (second["first"], second["keys"])
-    preview = Preview(console, "delete", selected=branches("a/"))
-    client.delete(second["first"])
-    assert preview.write() == second["keys"] - 1
-    assert list(store(client)) == ["a", "a0"]
+    client.txn(then=[Put("a/100", "changed"), Put("a/1000", "new"), Delete("a/200")])
+    (batch,) = preview.batches
+    answer = preview.write_batch(batch)
+    assert (answer["written"], answer["found"], preview.skipped) == (298, 1, {"a/100": "changed"})
+    assert store(client) == {"a/100": "changed", "a/1000": "new"}
+    assert Preview(console, "restore", prefix="", revision=client.range("a").revision).write() == 298
 
 
-def test_a_deletion_spares_a_new_key(console: Console, client: Client) -> None:
-    put_all(client, [b"a/1", b"a/3"])
-    preview = Preview(console, "delete", selected=branches("a/"))
-    client.put("a/2", "")
-    with pytest.raises(RefusedCallError, match="409 conflict"):
-        preview.write()
-    assert len(store(client)) == 3
+@pytest.mark.parametrize("change", [Put("a/1", "x"), Delete("a/1"), Put("b/1", "x"), Delete("b/1")], ids=repr)
+def test_a_changed_key_is_not_renamed(change: Operation, console: Console, client: Client) -> None:
+    put_all(client, [b"a/1", b"a/2", b"b/1"])
+    preview = rename(console, "a/", "b/", overwrites=True)
+    client.txn(then=[change])
+    expected = store(client)
+    expected["b/2"] = expected.pop("a/2")
+    assert (preview.write(), preview.skipped, store(client)) == (1, {"b/1": "changed"}, expected)
 
 
-@pytest.mark.parametrize(
-    "change", [Put("a/1", "x"), Delete("a/1"), Put("b/1", "x"), Put("b/2", "x"), Delete("b/2")], ids=repr
-)
-def test_nothing_is_written_after_a_change(change: Operation, console: Console, client: Client) -> None:
-    put_all(client, [b"a/1", b"a/2", b"b/2"])
-    items = [{"key": key, "value": "new"} for key in ("a/1", "b/1", "b/2")]
-    previews = [
-        rename(console, "a/", "b/", overwrites=True),
-        Preview(console, "import", items=items, overwrites=True),
-    ]
-    revision = client.txn(then=[change]).revision
-    for preview in previews:
-        with pytest.raises(RefusedCallError, match="409 conflict"):
-            preview.write()
+def test_a_repeated_batch_finds_what_it_has_written(console: Console, client: Client) -> None:
+    preview = imported(console, {"a": "1", "b": "2"})
+    preview.write()
+    revision = client.put("a", "later").revision
+    assert preview.write_batch(preview.batches[0]) == {"written": 0, "found": 2, "skipped": []}
     assert client.range("a").revision == revision
+
+
+def test_old_keys_return_with_their_leases_or_not_at_all(console: Console, leasing: Client) -> None:
+    grant(leasing, 7, "living", value="old")
+    grant(leasing, 8, "ended", value="old")
+    preview = imported(console, {"living": "new", "new": ""}, overwrites=True)
+    preview.write()
+    leasing.leases.revoke(8)
+    leasing.put("other", "")
+    then = preview.batches[0]["revision"]
+    revert = partial(Preview, console, "revert", selected=branches(""), revision=then)
+    assert revert().groups == {"reset": 1, "delete": 2, "lease_gone": 1}
+    assert Preview(console, "undo", keys=preview.rows, revision=then).write() == 2
+    assert (store(leasing), leasing.range("living")[0].lease) == ({"living": "old", "other": ""}, 7)
+    assert revert(restores_expired=True).write() == 2
+    assert [(kv.name, kv.lease) for kv in leasing.range(EVERYTHING)] == [("ended", 0), ("living", 7)]
 
 
 def test_a_rename_keeps_leases_and_skipped_keys(console: Console, client: Client) -> None:
     with client.lease(600) as lease:
         client.txn(then=[Put("a/1", "1", lease), Put("a/2", "2"), Put("b/2", "old", lease)])
         preview = rename(console, "a/", "b/")
-        assert preview.groups == {"created": 1, "keeps_lease": 1, "skipped": 1}
+        assert preview.groups == {"restore": 1, "exists": 1}
         preview.write()
         assert store(client) == {"a/2": "2", "b/1": "1", "b/2": "old"}
         preview = rename(console, "a/", "b/", overwrites=True)
-        assert preview.groups == {"overwritten": 1, "loses_lease": 1}
+        assert preview.groups == {"reset": 1}
         preview.write()
     assert store(client) == {"b/2": "2"}
 
@@ -141,7 +179,7 @@ def test_a_rename_keeps_leases_and_skipped_keys(console: Console, client: Client
 def test_a_branch_moves_into_itself_also_after_a_compaction(console: Console, client: Client) -> None:
     put_all(client, (b"a/%d" % number for number in range(200)))
     preview = rename(console, "a/", "a/5/")
-    assert [batch["keys"] for batch in preview.batches] == [64, 64, 64, 8]
+    assert [len(batch["rows"]) for batch in preview.batches] == [64, 64, 64, 8]
     client.compact(client.put("a/5new", "").revision)
     assert preview.write() == 200
     assert set(store(client)) == {"a/5new", *(f"a/5/{number}" for number in range(200))}
@@ -162,10 +200,8 @@ def test_a_rename_that_would_lose_a_key_is_refused(
 def test_an_import_finds_its_keys_among_many(console: Console, client: Client) -> None:
     put_all(client, (b"%03d" % number for number in range(200)))
     before, values = store(client), {"199": "new", "000": "", "1000": "new"}
-    preview = Preview(
-        console, "import", items=[{"key": key, "value": values[key]} for key in values], overwrites=True
-    )
-    assert preview.groups == {"unchanged": 1, "created": 1, "overwritten": 1}
+    preview = imported(console, values, overwrites=True)
+    assert preview.groups == {"unchanged": 1, "restore": 1, "reset": 1}
     assert preview.write() == 2
     assert store(client) == before | values
 
@@ -186,22 +222,19 @@ def test_a_user_with_few_permissions_stays_within_lowered_limits(
     with Console("--endpoints", small.endpoint) as console:
         login = console.log_in("ada", "lovelace")
         assert console.call("request_limits", login=login) == {"max_ops": 7, "max_bytes": 4000}
-        items = [{"key": f"a/{number:02}", "value": "v" * number**2} for number in range(50)]
-        assert Preview(console, "import", login, items=[*items, {"key": "z/", "value": ""}]).write() == 51
+        values = {f"a/{number:02}": "v" * number**2 for number in range(50)}
+        assert imported(console, values | {"z/": ""}, login=login).write() == 51
         assert rename(console, "a/", "z/", login=login).write() == 50
-        assert Preview(console, "import", login, items=[{"key": "a/", "value": "v" * 4000}]).groups[
-            "too_large"
-        ]
+        large = imported(console, {"a/": "v" * 4000}, login=login)
+        assert (large.rows[0]["is_large"], large.write(), large.skipped) == (True, 0, {"a/": "too_large"})
         with pytest.raises(RefusedCallError, match="permission denied"):
             rename(console, "z/", "secret/", login=login)
         assert Preview(console, "delete", login, selected=branches("z/")).write() == 51
 
 
 def test_a_file_is_read_as_kvorumctl_reads_it(console: Console) -> None:
-    def read(encoding: str) -> Any:
-        file = b64encode('{"key": "name", "value": "blue"}'.encode("utf-16")).decode()
-        with console.stream("read_import", file=file, encoding=encoding, leased="") as messages:
-            return next(iter(messages))
-
-    assert "does not say whether it is text or Base64" in read("")["message"]
-    assert read("text")["items"] == [{"key": "name", "value": "blue"}]
+    file = '{"key": "name", "value": "blue"}'.encode("utf-16")
+    with pytest.raises(RefusedCallError, match="does not say whether it is text or Base64"):
+        imported(console, file)
+    (row,) = imported(console, file, encoding="text").rows
+    assert (row["key"], row["value"]) == ("name", b64encode(b"blue").decode())

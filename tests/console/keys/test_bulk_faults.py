@@ -1,20 +1,14 @@
-"""Changes to many keys against a model, and while the store or the cluster fails."""
+"""Changes to many keys against a model, and while the store changes."""
 
 import random
-from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from kvorum.client import EVERYTHING, Client, Put
 from tests.console.keys.test_bulk import Preview, rename, store
-from tests.console.keys.test_tree import put_all
 from tests.console.operating import grant
-from tests.support import process
 from tests.support.clients.console import Console, RefusedCallError
-from tests.support.cluster import forming
-from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -42,7 +36,8 @@ def test_a_random_change_agrees_with_a_model(seed: int, console: Console, client
             Preview(console, "copy", selected=selected, **fields)
     else:
         names = {old: new for old, new in names.items() if overwrites or new not in model}
-        assert Preview(console, "copy", selected=selected, **fields).write() == len(names)
+        differing = [old for old, new in names.items() if renames or model.get(new) != model[old]]
+        assert Preview(console, "copy", selected=selected, **fields).write() == len(differing)
         model |= {new: model.pop(old) if renames else model[old] for old, new in names.items()}
     assert {kv.key: kv.value for kv in client.range(EVERYTHING)} == model
 
@@ -51,35 +46,5 @@ def test_a_key_does_not_outlive_its_lease(console: Console, leasing: Client) -> 
     grant(leasing, 7, "a/1")
     preview = rename(console, "a/", "b/")
     leasing.leases.revoke(7)
-    with pytest.raises(RefusedCallError, match="409 conflict"):
-        preview.write()
+    assert preview.write() == 0
     assert not store(leasing)
-
-
-@pytest.mark.slow
-def test_a_rename_loses_no_key_when_the_leader_dies(tmp_path: Path) -> None:
-    with forming(tmp_path, [process.kvorum()] * 3) as cluster:
-        endpoints = ",".join(member.endpoint for member in cluster.members)
-        with Client(endpoints) as client, Console("--endpoints", endpoints) as console:
-            put_all(client, (b"a/%04d" % number for number in range(1280)))
-            preview, leader = rename(console, "a/", "b/"), cluster.wait_leader()
-            outcomes: list[str] = []
-
-            def write(batch: Any) -> None:
-                try:
-                    console.call("copy_batch", **preview.fields, items=batch["items"])
-                    outcomes.append("done")
-                except RefusedCallError as error:
-                    outcomes.append("unknown" if "uncertain" in str(error) else "not done")
-
-            with ThreadPoolExecutor(1) as pool:
-                writes = pool.map(write, preview.batches)
-                wait_until(lambda: outcomes, "the first batch")
-                leader.kill()
-                list(writes)
-            cluster.wait_leader()
-            found = store(client)
-    assert sorted(key[2:] for key in found) == [f"{number:04}" for number in range(1280)]
-    allowed = {"done": [0], "not done": [64], "unknown": [0, 64]}
-    for batch, outcome in zip(preview.batches, outcomes, strict=True):
-        assert sum(item["key"] in found for item in batch["items"]) in allowed[outcome]

@@ -87,7 +87,17 @@ class Tour:
         page.get_by_label("New prefix").fill("done/")
         press(page, "Preview", "Rename 35 keys", "Close", "Import…")
         page.get_by_label("File from").set_input_files(download.value.path())
-        press(page, "Preview", "Import 35 keys", "Close")
+        page.get_by_label("Encoding").select_option("base64")
+        page.get_by_label("Keys that had a lease").select_option("skip")
+        for choice in (
+            "Accept a partial file",
+            "Accept missing values as empty",
+            "Overwrite keys that exist",
+        ):
+            box(page, choice).check()
+        press(page, "Preview")
+        expect(page.locator("dialog tbody tr")).to_have_count(35)
+        press(page, "Import 35 keys", "Close")
         for branch in ("done/", "jobs/"):
             assert [kv.value for kv in self.client.range(prefix(branch))] == jobs
         row(page, "done/").press("Space")
@@ -100,7 +110,7 @@ class Tour:
         expect(row(page, "done/")).to_have_text("done/35")
         open_page(page, "Deleted keys")
         expect(keys(page).first).to_have_text("pod")
-        page.locator("tbody button").first.click()
+        page.get_by_role("button", name="Restore", exact=True).first.click()
         confirm(page, "Restore")
         assert self.client.range("pod")[0].value == STORED_POD
 

@@ -1,26 +1,37 @@
 """Previews of changes to many keys. They only read.
 
-A preview is a stream. Each message has further ``batches``, and ``groups`` of keys with counts and samples,
-which the page adds up. A batch has the ``items`` of one transaction. The page keeps the batches, and sends
-them to ``bulk_write.py`` one by one. So the console keeps no state, and a compaction does no harm.
+A preview is a stream. A message with ``rows`` is a batch: either the changes of one transaction, or keys that
+are left out. It was read at its ``revision``. The page keeps the batches, and sends them to ``bulk_write.py``
+one by one. So the console keeps no state, and a compaction after the preview does no harm.
+
+A row has a ``kind`` and a ``key``. If the key exists, the row has its ``revision``, the start of its value
+(``before``) and the ``before_size``. The new ``value`` is complete, and in Base64.
 """
 
 import asyncio
-from base64 import b64decode
-from collections.abc import AsyncGenerator, Sequence
+from base64 import b64encode
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple, final
+from dataclasses import asdict
+from hashlib import blake2b
+from typing import Final, TypeAlias
 
-from kvorum.client import AsyncClient, KeyRange, KeyValue, PermissionDeniedError
+from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValue, PermissionDeniedError
 from kvorum.console import limits
-from kvorum.console.calls import Answer, ConsoleError
+from kvorum.console.calls import Answer, ConsoleError, decode, encode
 from kvorum.console.clusters import PageCall
-from kvorum.console.pages.keys.bulk_write import new_name
+from kvorum.console.pages.deleted import whole_deletion
+from kvorum.console.pages.keys.bulk_write import base64_in, writer_of
 from kvorum.console.pages.keys.selection import SelectedKeys
-from kvorum.console.txn_limits import HEADER_BYTES, OPERATION_BYTES, txn_limits
-from kvorum.diagnosis.key_files import ImportChoices, KeyFile, KeyFileError
+from kvorum.console.revisions import current_revision, oldest_revision
+from kvorum.diagnosis.key_changes import DELETE, LEASE_GONE, RESET, RESTORE, WRITES, Difference, difference
+from kvorum.diagnosis.key_files import FilePosition, ImportChoices, KeyFile, KeyFileError
 from kvorum.diagnosis.scan import scan
 
+_EXISTS: Final = "exists"
+"""The key has another value, and shall not be overwritten."""
+_UNCHANGED: Final = "unchanged"
+_BAD_POSITION: Final = "position is not that of an earlier piece"
 _ADVICE: Final = {
     "encoding": "; choose its encoding above",
     "leased": "; choose above what to do with such keys",
@@ -28,77 +39,27 @@ _ADVICE: Final = {
     "empty_values": "; you can accept missing values above",
 }
 
-
-async def request_limits(call: PageCall) -> Answer:
-    """Return the ``max_ops`` and ``max_bytes`` of a transaction."""
-    max_ops, max_bytes = await txn_limits(call.client)
-    return {"max_ops": max_ops, "max_bytes": max_bytes}
-
-
-@final
-class _Cost(NamedTuple):
-    """What an item or a batch needs of a transaction."""
-
-    operations: int = 0
-    request_bytes: int = 0
-    keys: int = 0
-    stored_bytes: int = 0
-
-
-@final
-class _Plan:
-    """Puts items into batches that a member accepts, and counts keys for the next message."""
-
-    def __init__(self, call: PageCall) -> None:
-        self._most: Final = _Cost(
-            call.number("max_ops", 1, limits.BATCH_OPERATIONS),
-            call.number("max_bytes", 1, limits.BATCH_BYTES) - HEADER_BYTES,
-            limits.BATCH_KEYS,
-            limits.BATCH_STORED_BYTES,
-        )
-        self._used = _Cost()
-        self._batches: list[Answer] = []
-        self._groups: dict[str, Answer] = {}
-
-    def add(self, item: Answer, cost: _Cost, first: bytes, last: bytes) -> None:
-        """Add an item that changes the keys from ``first`` to ``last``."""
-        self._used = _Cost(*map(int.__add__, self._used, cost))
-        if not self._batches or any(map(int.__gt__, self._used, self._most)):
-            self._used = cost
-            self._batches.append({"items": [], "first": first})
-        if cost.request_bytes > self._most.request_bytes:
-            self.count("too_large", first, cost.request_bytes)
-        self._batches[-1]["items"].append(item)
-        self._batches[-1] |= {"last": last, "keys": self._used.keys}
-
-    def count(self, name: str, key: bytes, size: int) -> None:
-        """Add a key to a group."""
-        group = self._groups.setdefault(name, {"keys": 0, "bytes": 0, "samples": []})
-        group["keys"] += 1
-        group["bytes"] += size
-        if len(group["samples"]) < limits.SAMPLE_KEYS:
-            group["samples"].append(key)
-
-    def message(self, *, is_last: bool = False) -> Answer:
-        """Return the full batches and the counts since the previous message."""
-        full = len(self._batches) if is_last else -1
-        message = {"batches": self._batches[:full], "groups": self._groups}
-        self._batches, self._groups = self._batches[full:], {}
-        return message
+_Planned: TypeAlias = tuple[Difference, KeyValue | None]
+"""A change, and the key as it is now."""
 
 
 async def plan_delete(call: PageCall) -> AsyncGenerator[Answer, None]:
-    """Yield the preview for the deletion of the selected keys."""
-    selection, plan = SelectedKeys(call), _Plan(call)
+    """Yield the preview for the deletion of the selected keys. A batch has ``ranges`` with just its keys."""
+    selection = SelectedKeys(call)
+    most_ranges = call.number("max_ops", 1, limits.BATCH_OPERATIONS) - 1  # see bulk_write.py
+    most = (most_ranges, limits.BATCH_KEYS, limits.BATCH_STORED_BYTES, limits.PLANNED_BYTES)
+    used, rows, ranges = [0] * len(most), list[Answer](), list[Answer]()
     async for (start, end), found in selection.slices():
-        for kv in found:
-            plan.count("deleted", kv.key, _size(kv))
-            if kv.lease:
-                plan.count("leased", kv.key, _size(kv))
-        cost = _Cost(1, 2 * len(start + end) + OPERATION_BYTES, len(found), sum(map(_size, found)))
-        plan.add({"key": start, "end": end, "revision": found.revision}, cost, found[0].key, found[-1].key)
-        yield plan.message()
-    yield plan.message(is_last=True)
+        key_bytes = sum(len(kv.key) for kv in found)
+        cost = [1, len(found), key_bytes + sum(len(kv.value) for kv in found), key_bytes]
+        used = list(map(int.__add__, used, cost))
+        if rows and any(map(int.__gt__, used, most)):
+            yield {"rows": rows, "ranges": ranges, "revision": selection.revision}
+            used, rows, ranges = cost, [], []
+        rows += [{"kind": DELETE, "key": kv.key} | _before(kv) for kv in found]
+        ranges.append({"key": start, "end": end})
+    if rows:
+        yield {"rows": rows, "ranges": ranges, "revision": selection.revision}
 
 
 async def plan_copy(call: PageCall) -> AsyncGenerator[Answer, None]:
@@ -106,112 +67,235 @@ async def plan_copy(call: PageCall) -> AsyncGenerator[Answer, None]:
 
     ``renames`` also deletes the originals. Without ``overwrites``, a key is skipped if its new name exists.
     """
-    selection, plan, rename = SelectedKeys(call), _Plan(call), new_name(call)
+    selection, rename = SelectedKeys(call), _new_name(call)
     renames, overwrites = call.flag("renames"), call.flag("overwrites")
-    async for _, found in selection.slices():
-        copies = [kv._replace(key=rename(kv.key)) for kv in found]
-        existing = await _find_existing(call.client, copies, found.revision)
-        for kv, copy in zip(found, copies, strict=True):
-            old = existing.get(copy.key)
-            if old and overwrites and copy.key in selection:
-                raise ConsoleError("invalid", "a selected key would be overwritten; choose another new name")
-            if not _count_put(plan, copy, old, overwrites=overwrites):
-                continue
-            if kv.lease:
-                plan.count("keeps_lease", copy.key, _size(copy))
-            size = _put_bytes(copy) + (1 + renames) * len(kv.key) + OPERATION_BYTES
-            item = {"key": kv.key, "revision": kv.mod_revision, "replaces": old.revision if old else 0}
-            plan.add(item, _Cost(2, size, 1), kv.key, kv.key)
-        yield plan.message()
-    yield plan.message(is_last=True)
+    selection.revision = await current_revision(call.client, selection.ranges[0].start)
+
+    async def changes() -> AsyncIterator[_Planned]:
+        async for _, found in selection.slices():
+            originals = {rename(kv.key): kv for kv in found}
+            copies = [kv._replace(key=key) for key, kv in originals.items()]
+            async for change, now in _puts(call.client, copies, selection.revision, overwrites=overwrites):
+                if now and overwrites and now.key in selection:
+                    raise ConsoleError("invalid", "a selected key would be overwritten; choose another name")
+                if renames and (overwrites or not now):
+                    old = originals[change.key]
+                    kind = RESET if now else RESTORE
+                    yield change._replace(kind=kind, source=old.key, source_revision=old.mod_revision), now
+                else:
+                    yield change, now
+
+    async for batch in _batches(call, changes(), selection.revision):
+        yield batch
 
 
-async def read_import(call: PageCall) -> AsyncGenerator[Answer, None]:
-    """Yield the ``items`` of a ``file`` in Base64, in parts for ``plan_import``, if it has no mistake."""
+def _new_name(call: PageCall) -> Callable[[bytes], bytes]:
+    source, target = call.data("source"), call.data("target")
+    if source == target:
+        raise ConsoleError("invalid", "the new name is the same as the old one")
+    if len(target) > limits.NEW_PREFIX_BYTES:
+        raise ConsoleError("invalid", f"the new name has more than {limits.NEW_PREFIX_BYTES} bytes")
+
+    def rename(key: bytes) -> bytes:
+        if not key.startswith(source):
+            raise ConsoleError("invalid", "a key does not begin with the old prefix")
+        if key == source and not target:
+            raise ConsoleError("invalid", "the new name of a key would be empty")
+        return target + key[len(source) :]
+
+    return rename
+
+
+async def plan_import(call: PageCall) -> AsyncGenerator[Answer, None]:
+    """Yield the preview for a ``piece`` of a file in Base64. The last one ``is_last``.
+
+    The first message has the ``position`` for the next piece, and the number of ``leased`` keys that are left
+    out. Each row has a ``digest`` of its value, with which the page checks keys that several pieces have.
+    """
     choices = ImportChoices(
         call.choice("encoding", ("", "text", "base64")),
         call.choice("leased", ("", "skip", "permanent")),
         call.flag("partial"),
         call.flag("empty_values"),
     )
+    piece, fields = base64_in(call, "piece"), decode(call.data("position", b"{}"))
+    if not isinstance(fields, dict) or not str(fields.get("codec") or "utf-").startswith("utf-"):
+        raise ConsoleError("invalid", _BAD_POSITION)
     try:
-        file = await asyncio.to_thread(KeyFile, b64decode(call.data("file"), validate=True), choices)
+        position = FilePosition(**fields)
+        file = await asyncio.to_thread(KeyFile, piece, choices, position, is_last=call.flag("is_last"))
     except KeyFileError as error:
         raise ConsoleError("invalid", f"{error}{_ADVICE.get(error.choice, '')}") from None
-    except ValueError:
-        raise ConsoleError("invalid", "file is not in Base64") from None
-    items: list[Answer] = []
-    size = 0
-    for key in sorted(file.values):
-        added = len(key) + len(file.values[key])
-        if len(items) == limits.IMPORTED_KEYS or size + added > limits.IMPORTED_BYTES:
-            yield {"items": items, "skipped": file.skipped}
-            items, size = [], 0
-        items.append({"key": key, "value": file.values[key]})
-        size += added
-    yield {"items": items, "skipped": file.skipped}
+    except (AttributeError, ArithmeticError, LookupError, TypeError, ValueError):
+        raise ConsoleError("invalid", _BAD_POSITION) from None
+    yield {"position": encode(asdict(position)), "leased": file.skipped}
+    if wanted := [KeyValue(key, value, 0, 0, 0, 0) for key, value in sorted(file.values.items())]:
+        revision = await current_revision(call.client, wanted[0].key)
+        changes = _puts(call.client, wanted, revision, overwrites=call.flag("overwrites"))
+        async for batch in _batches(call, changes, revision):
+            for row in batch["rows"]:
+                row["digest"] = blake2b(file.values[row["key"]], digest_size=6).hexdigest()
+            yield batch
 
 
-async def plan_import(call: PageCall) -> AsyncGenerator[Answer, None]:
-    """Yield the preview for a part of a file: ``items`` with ``key`` and ``value``. Batches lack values."""
-    plan, overwrites = _Plan(call), call.flag("overwrites")
-    values = {item.key(): item.data("value") for item in call.objects("items", limits.IMPORTED_KEYS)}
-    wanted = [KeyValue(key, values[key], 0, 0, 0, 0) for key in sorted(values)]
-    existing = await _find_existing(call.client, wanted, 0) if wanted else {}
+async def plan_restore(call: PageCall) -> AsyncGenerator[Answer, None]:
+    """Yield the preview that restores the deletion below ``prefix`` to which ``revision`` belongs.
+
+    The first message has the ``first`` and ``last`` revision of its parts, and the ``oldest`` readable one.
+    """
+    client, branch, revision = call.client, call.data("prefix"), call.revision("revision")
+    oldest, present = await oldest_revision(client, branch), await current_revision(client, branch)
+    if revision <= oldest:
+        raise ConsoleError("compacted", f"the values before revision {revision} have been compacted")
+    if not (parts := await whole_deletion(client, branch, revision, oldest)):
+        raise ConsoleError("invalid", f"revision {revision} has deleted no key with this prefix")
+    yield {"first": parts[0].revision, "last": parts[-1].revision, "oldest": oldest}
+
+    async def changes() -> AsyncIterator[_Planned]:
+        for part in parts:
+            keys = KeyRange(part.first, part.last + b"\0" if part.last != part.first else b"")
+            async for found in scan(client, keys, revision=part.revision - 1):
+                kept = {kv.key async for kv in _find(client, [kv.key for kv in found], part.revision)}
+                deleted = [kv for kv in found if kv.key not in kept]
+                async for planned in _puts(client, deleted, present, overwrites=call.flag("overwrites")):
+                    yield planned
+
+    async for batch in _batches(call, changes(), present):
+        yield batch
+
+
+async def plan_revert(call: PageCall) -> AsyncGenerator[Answer, None]:
+    """Yield the preview that makes the selected keys and branches as they were at ``revision``."""
+    ranges = SelectedKeys(call).ranges
+
+    async def read(revision: int) -> AsyncIterator[KeyValue]:
+        for keys in ranges:
+            async for found in scan(call.client, keys, revision=revision):
+                for kv in found:
+                    yield kv
+
+    async for batch in _reverted(call, ranges[0].start, read):
+        yield batch
+
+
+async def plan_undo(call: PageCall) -> AsyncGenerator[Answer, None]:
+    """Do the same for the ``keys`` that a batch has written."""
+    if keys := sorted({one.key() for one in call.objects("keys", limits.BATCH_KEYS)}):
+        async for batch in _reverted(call, keys[0], lambda revision: _find(call.client, keys, revision)):
+            yield batch
+
+
+async def _reverted(
+    call: PageCall, key: bytes, read: Callable[[int], AsyncIterator[KeyValue]]
+) -> AsyncIterator[Answer]:
+    old, present = call.revision("revision"), await current_revision(call.client, key)
+    pairs = _paired(read(old or present), read(present))
+    changes = ((change, now) async for was, now in pairs if (change := difference(was, now)))
+    try:
+        async for batch in _batches(call, changes, present):
+            yield batch
+    except CompactedError:
+        raise ConsoleError("compacted", f"revision {old} has been compacted") from None
+
+
+async def _paired(
+    old: AsyncIterator[KeyValue], present: AsyncIterator[KeyValue]
+) -> AsyncIterator[tuple[KeyValue | None, KeyValue | None]]:
+    """Yield each key of two sorted streams, as it is in both."""
+    was, now = await anext(old, None), await anext(present, None)
+    while was or now:
+        left = was if was and (not now or was.key <= now.key) else None
+        right = now if now and (not was or now.key <= was.key) else None
+        yield left, right
+        was, now = await anext(old, None) if left else was, await anext(present, None) if right else now
+
+
+async def _puts(
+    client: AsyncClient, wanted: Sequence[KeyValue], revision: int, *, overwrites: bool
+) -> AsyncIterator[_Planned]:
+    """Yield a change, or the reason for none, for each key of a sorted list."""
+    existing = _find(client, [kv.key for kv in wanted], revision)
+    following = await anext(existing, None)
     for kv in wanted:
-        if (old := existing.get(kv.key)) and old.has_same_value:
-            plan.count("unchanged", kv.key, _size(kv))
-        elif _count_put(plan, kv, old, overwrites=overwrites):
-            item = {"key": kv.key, "replaces": old.revision if old else 0}
-            plan.add(item, _Cost(1, _put_bytes(kv), 1), kv.key, kv.key)
-    yield plan.message(is_last=True)
+        if now := following if following and following.key == kv.key else None:
+            following = await anext(existing, None)
+        kind = (
+            RESTORE if not now else _UNCHANGED if now.value == kv.value else RESET if overwrites else _EXISTS
+        )
+        yield Difference(kind, kv.key, kv.value, kv.lease, now.mod_revision if now else 0), now
 
 
-@final
-class _Existing(NamedTuple):
-    """A key that a put would replace. Its value is not kept, because it may be large."""
-
-    revision: int
-    lease: int
-    has_same_value: bool
-
-
-async def _find_existing(
-    client: AsyncClient, wanted: Sequence[KeyValue], revision: int
-) -> dict[bytes, _Existing]:
-    """Return the keys of a sorted list that exist.
+async def _find(client: AsyncClient, wanted: Sequence[bytes], revision: int) -> AsyncIterator[KeyValue]:
+    """Yield the keys of a sorted list that exist.
 
     The list is halved until its range has few other keys, and the user may read all of it.
     """
-    keys = KeyRange(wanted[0].key, wanted[-1].key + b"\0" if len(wanted) > 1 else b"")
-    is_dense = len(wanted) == 1
+    if not wanted:
+        return
+    keys = KeyRange(wanted[0], wanted[-1] + b"\0" if len(wanted) > 1 else b"")
+    count = 1 if len(wanted) == 1 else None
     with suppress(PermissionDeniedError):
-        is_dense = is_dense or await client.count(
-            keys, revision=revision
-        ) <= limits.READ_PER_WANTED_KEY * len(wanted)
-    if not is_dense:
-        lower = await _find_existing(client, wanted[: len(wanted) // 2], revision)
-        return lower | await _find_existing(client, wanted[len(wanted) // 2 :], revision)
-    values = {kv.key: kv.value for kv in wanted}
-    return {
-        kv.key: _Existing(kv.mod_revision, kv.lease, kv.value == values[kv.key])
-        async for found in scan(client, keys, revision=revision)
-        for kv in found
-        if kv.key in values
+        count = count or await client.count(keys, revision=revision)
+    if count is None or count > limits.READ_PER_WANTED_KEY * len(wanted):
+        for half in (wanted[: len(wanted) // 2], wanted[len(wanted) // 2 :]):
+            async for kv in _find(client, half, revision):
+                yield kv
+    elif count:
+        names = set(wanted)
+        async for found in scan(client, keys, revision=revision):
+            for kv in found:
+                if kv.key in names:
+                    yield kv
+
+
+async def _batches(call: PageCall, changes: AsyncIterator[_Planned], revision: int) -> AsyncIterator[Answer]:
+    """Yield the batches of a preview. As in ``kvorumctl revert``, a key keeps its lease or is left out."""
+    writer = writer_of(call, lambda _: None)
+
+    def rows_of(chosen: Iterable[Difference]) -> Answer:
+        rows = []
+        for change in chosen:
+            first, before = gathered[change.key]
+            row: Answer = {"kind": change.kind, "key": change.key} | before
+            if first.kind != DELETE:
+                row["value"] = b64encode(change.value)
+            if change.lease:
+                row["lease"] = f"{change.lease:x}"
+            if change.source:
+                row |= {"source": change.source, "source_revision": change.source_revision}
+            if change.kind in WRITES and first.lease != change.lease:
+                row["is_permanent"] = True
+            if change.kind in WRITES and change.request_bytes > writer.most_bytes:
+                row["is_large"] = True
+            rows.append(row)
+        return {"rows": rows, "revision": revision}
+
+    while gathered := await _gather(changes):
+        planned = [change for change, _ in gathered.values()]
+        living: dict[bytes, Difference] = {}
+        for batch in writer.batches(one for one in planned if one.kind in WRITES):
+            living |= {one.key: one for one in await writer.with_living_leases(batch)}
+        for batch in writer.batches(living.values()):
+            yield rows_of(batch)
+        if left := [one for one in planned if one.key not in living]:
+            yield rows_of(one._replace(kind=LEASE_GONE) if one.kind in WRITES else one for one in left)
+
+
+async def _gather(changes: AsyncIterator[_Planned]) -> dict[bytes, tuple[Difference, Answer]]:
+    """Return the next changes by key. The present values are not kept, because they may be large."""
+    gathered, size = {}, 0
+    async for change, now in changes:
+        gathered[change.key] = change, _before(now) if now else {}
+        size += change.request_bytes
+        if len(gathered) == limits.PLANNED_KEYS or size > limits.PLANNED_BYTES:
+            break
+    return gathered
+
+
+def _before(kv: KeyValue) -> Answer:
+    row = {
+        "revision": kv.mod_revision,
+        "before": kv.value[: limits.PREVIEW_BYTES],
+        "before_size": len(kv.value),
     }
-
-
-def _count_put(plan: _Plan, kv: KeyValue, old: _Existing | None, *, overwrites: bool) -> bool:
-    """Add a put to its groups. Returns whether it shall be made."""
-    plan.count("created" if not old else "overwritten" if overwrites else "skipped", kv.key, _size(kv))
-    if old and overwrites and old.lease not in (0, kv.lease):
-        plan.count("loses_lease", kv.key, _size(kv))
-    return overwrites or not old
-
-
-def _size(kv: KeyValue) -> int:
-    return len(kv.key) + len(kv.value)
-
-
-def _put_bytes(kv: KeyValue) -> int:
-    return len(kv.key) + _size(kv) + OPERATION_BYTES
+    return row | {"before_lease": f"{kv.lease:x}"} if kv.lease else row

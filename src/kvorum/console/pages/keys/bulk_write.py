@@ -1,95 +1,93 @@
-"""Changes to many keys. Each call is one transaction, with the ``items`` of a batch from ``bulk_plan.py``.
+"""Writes one batch of a preview from ``bulk_plan.py``. A call can be repeated safely.
 
-The transaction fails if one of its keys has changed since the preview. So a call can also be repeated safely.
-The answer has the number of changed ``keys``, and the ``revision``.
+A deletion that takes several transactions should be restored as a whole, but a revision has no place for a
+note. So a transaction that another one follows deletes its greatest key first, which no deletion of a range
+does. ``pages/deleted.py`` finds the parts by that order.
 """
 
-from collections.abc import Callable, Sequence
-from typing import Final
+from base64 import b64decode
+from collections.abc import Callable
+from itertools import pairwise
 
 from kvorum.base.golang import MAX_INT64
-from kvorum.client import (
-    Comparison,
-    Delete,
-    DeleteResult,
-    EtcdError,
-    Get,
-    KeyRange,
-    KeyValues,
-    Operation,
-    Put,
-    TxnResult,
-    mod_revision,
-)
+from kvorum.client import Delete, DeleteResult, EtcdError, KeyRange, mod_revision
 from kvorum.client.keys import intended
 from kvorum.console import limits
-from kvorum.console.calls import Answer, ConsoleError, console_error
+from kvorum.console.calls import Answer, CallArguments, ConsoleError
 from kvorum.console.clusters import PageCall
-
-_CHANGED: Final = "a key has changed since the preview"
-
-
-def new_name(call: PageCall) -> Callable[[bytes], bytes]:
-    """Return the function that replaces the prefix ``source`` of a key with ``target``."""
-    source, target = call.data("source"), call.data("target")
-    if source == target:
-        raise ConsoleError("invalid", "the new name is the same as the old one")
-    if len(target) > limits.NEW_PREFIX_BYTES:
-        raise ConsoleError("invalid", f"the new name has more than {limits.NEW_PREFIX_BYTES} bytes")
-
-    def rename(key: bytes) -> bytes:
-        if not key.startswith(source):
-            raise ConsoleError("invalid", "a key does not begin with the old prefix")
-        if key == source and not target:
-            raise ConsoleError("invalid", "the new name of a key would be empty")
-        return target + key[len(source) :]
-
-    return rename
+from kvorum.diagnosis.key_changes import WRITES, ChangeWriter, Difference, is_too_large
+from kvorum.diagnosis.txn_limits import txn_limits
 
 
-async def delete_batch(call: PageCall) -> Answer:
-    """Delete the ranges from ``key`` to ``end``, unless one has a key that is newer than its ``revision``."""
-    ranges = [
-        (KeyRange(item.key(), item.data("end")), item.number("revision", 1, MAX_INT64 - 1))
-        for item in call.objects("items", limits.BATCH_OPERATIONS)
-    ]
-    unchanged = [mod_revision(keys) < seen + 1 for keys, seen in ranges]
-    written = await _write(call, unchanged, [Delete(intended(keys)) for keys, _ in ranges])
-    deleted = sum(result.deleted for result in written.results if isinstance(result, DeleteResult))
-    return {"keys": deleted, "revision": written.revision}
+async def request_limits(call: PageCall) -> Answer:
+    """Return the ``max_ops`` and ``max_bytes`` of a transaction, for the other calls of a change."""
+    max_ops, max_bytes = await txn_limits(call.client)
+    return {"max_ops": max_ops, "max_bytes": max_bytes}
 
 
-async def copy_batch(call: PageCall) -> Answer:
-    """Copy each ``key`` with its lease. With ``renames``, the same transaction deletes it.
+def writer_of(call: PageCall, skip: Callable[[Difference], None]) -> ChangeWriter:
+    """Return a writer with the limits of a call."""
+    most = call.number("max_ops", 1, limits.BATCH_OPERATIONS), call.number("max_bytes", 1, limits.BATCH_BYTES)
+    return ChangeWriter(call.client, *most, skip, call.flag("restores_expired"))
 
-    The key must still have its ``revision``, and the new name the revision ``replaces``.
-    """
-    items, rename = call.objects("items", limits.BATCH_OPERATIONS), new_name(call)
-    originals = {item.key(): item.revision("revision") for item in items}
-    unchanged = [mod_revision(key) == seen for key, seen in originals.items()]
-    free = [mod_revision(rename(item.key())) == item.revision("replaces") for item in items]
+
+def base64_in(call: CallArguments, name: str) -> bytes:
+    """Return a field in Base64. A missing one is empty."""
     try:
-        read = await call.client.txn(when=unchanged, then=[Get(key) for key in originals])
+        return b64decode(call.data(name, b""), validate=True)
+    except ValueError:
+        raise ConsoleError("invalid", f"{name} is not in Base64") from None
+
+
+async def write_batch(call: PageCall) -> Answer:
+    """Write the ``rows`` whose keys are as in the preview.
+
+    The answer has the numbers of keys that were ``written``, and that were ``found`` as they shall be.
+    The others are ``skipped``, each with its ``key`` and the reason as its ``kind``.
+    """
+    skipped: list[Difference] = []
+    writer = writer_of(call, skipped.append)
+    changes = [_change_in(row) for row in call.objects("rows", limits.BATCH_KEYS)]
+    try:
+        if "ranges" in call and changes:
+            await _delete(call, writer, changes)
+        else:
+            for batch in writer.batches(changes):
+                await writer.write(batch)
     except EtcdError as error:
-        raise console_error(error) from None  # it is certain that nothing was written
-    found = [kv for result in read.results if isinstance(result, KeyValues) for kv in result]
-    if len(found) < len(items):
-        raise ConsoleError("conflict", _CHANGED)
-    writes: list[Operation] = [Put(rename(kv.key), kv.value, kv.lease) for kv in found]
-    if call.flag("renames"):
-        writes += [Delete(kv.key) for kv in found]
-    return {"keys": len(found), "revision": (await _write(call, unchanged + free, writes)).revision}
+        if writer.has_doubt or writer.written or writer.found:
+            raise ConsoleError("uncertain", error.message) from None
+        raise
+    found = 0 if writer.has_doubt else writer.found
+    return {
+        "written": writer.written + writer.found - found,
+        "found": found,
+        "skipped": [{"key": change.key, "kind": change.kind} for change in skipped],
+    }
 
 
-async def import_batch(call: PageCall) -> Answer:
-    """Set each ``key`` to its ``value``, without a lease. It must still have the revision ``replaces``."""
-    items = call.objects("items", limits.BATCH_OPERATIONS)
-    unchanged = [mod_revision(item.key()) == item.revision("replaces") for item in items]
-    written = await _write(call, unchanged, [Put(item.key(), item.data("value")) for item in items])
-    return {"keys": len(items), "revision": written.revision}
+def _change_in(row: CallArguments) -> Difference:
+    lease = row.hex_id("lease", signed=True) if "lease" in row else 0
+    wanted = row.choice("kind", WRITES), row.key(), base64_in(row, "value"), lease
+    source = row.data("source", b""), row.revision("source_revision", 0)
+    return Difference(*wanted, row.revision("revision", 0), 0, *source)
 
 
-async def _write(call: PageCall, unchanged: Sequence[Comparison], writes: Sequence[Operation]) -> TxnResult:
-    if not (written := await call.client.txn(when=unchanged, then=writes)):
-        raise ConsoleError("conflict", _CHANGED)
-    return written
+async def _delete(call: PageCall, writer: ChangeWriter, changes: list[Difference]) -> None:
+    """Delete the ``ranges`` at once, or key by key if they have a key that is newer than ``revision``."""
+    ranges = [KeyRange(one.key(), one.data("end")) for one in call.objects("ranges", limits.BATCH_OPERATIONS)]
+    seen, is_continued = call.number("revision", 1, MAX_INT64 - 1), call.flag("is_continued")
+    deletions = [Delete(changes[-1].key)] * is_continued + [Delete(intended(keys)) for keys in ranges]
+    unchanged = [mod_revision(keys) < seen + 1 for keys in ranges]
+    try:
+        if len(deletions) <= writer.most_operations and (done := await call.client.txn(unchanged, deletions)):
+            writer.written = sum(one.deleted for one in done.results if isinstance(one, DeleteResult))
+            writer.found = len(changes) - writer.written
+            return
+    except EtcdError as error:
+        if not is_too_large(error):
+            raise
+    count = -(-len(changes) // writer.most_operations)  # of equal size, because few keys are not a mark
+    for start, end in pairwise(len(changes) * number // count for number in range(count + 1)):
+        for batch in writer.batches(changes[start:end]):
+            await writer.write(batch[::-1] if is_continued or batch[-1] is not changes[-1] else batch)

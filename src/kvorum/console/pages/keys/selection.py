@@ -68,7 +68,8 @@ async def export(call: PageCall) -> AsyncGenerator[bytes, None]:
 
 
 def _exported(kv: KeyValue) -> bytes:
-    value = b',"value":"%b"' % b64encode(kv.value) if kv.value else b""
+    """Unlike etcdctl, write an empty value. Otherwise a file could look like one from ``--keys-only``."""
+    value = b',"value":"%b"' % b64encode(kv.value)
     lease = b',"lease":%d' % kv.lease if kv.lease else b""
     fields = (b64encode(kv.key), kv.create_revision, kv.mod_revision, kv.version, value, lease)
     return b'{"key":"%b","create_revision":%d,"mod_revision":%d,"version":%d%b%b}' % fields

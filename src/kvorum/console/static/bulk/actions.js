@@ -1,14 +1,39 @@
 // What a user can do with selected keys. `selected` is a sorted list, as selection.py reads it.
 
-import { callOnce, failure, fetchFile, stream } from "../lib/api.js";
+import { failure, fetchFile, stream } from "../lib/api.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import { button, checkbox, codeInput, field, fill, h, openDialog, saveFile } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
-import { ChangeDialog, problemBox } from "./dialog.js";
+import { ChangeDialog, problemBox, restoreDialog } from "./dialog.js";
 
 export function deleteKeys(selected, ondone) {
   const read = (limits, signal) => stream("plan_delete", { ...limits, selected }, signal);
-  new ChangeDialog({ kind: "delete", read, write: (items) => callOnce("delete_batch", { items }) }, ondone);
+  new ChangeDialog({ kind: "delete", isReady: true, read }, ondone);
+}
+
+/** Make keys and branches as they were at a revision, as `kvorumctl revert` does. */
+export function revertKeys(selected, revision) {
+  const read = (fields, signal) => stream("plan_revert", { ...fields, selected, revision }, signal);
+  restoreDialog("restore", [h("p", {}, texts.aboutRevert(revision))], read);
+}
+
+/** Restore all keys below a prefix of the deletion to which a revision belongs. */
+export function restoreDeletion(prefix, revision, ondone) {
+  const overwrites = h("input", { type: "checkbox" });
+  let span;
+  async function* read(fields, signal) {
+    const more = { prefix, revision, overwrites: overwrites.checked };
+    for await (const message of stream("plan_restore", { ...fields, ...more }, signal)) {
+      if (message.rows) yield message;
+      else span = message;
+    }
+  }
+  const notes = () => (span.first < span.last ? [texts.hasParts(span)] : []);
+  const inputs = [
+    h("p", {}, texts.aboutDeletion(revision, prefix && showShortKey(prefix))),
+    checkbox(texts.overwrites, overwrites),
+  ];
+  restoreDialog("restore", inputs, read, notes, ondone);
 }
 
 /** Copy or rename keys, as `kind` says. The user replaces the branch that has them all. */
@@ -34,10 +59,7 @@ export function copyKeys(kind, selected, separator, ondone) {
   };
   const hasTarget = ({ key, is_branch }) => is_branch && names.target.startsWith(key);
   const notes = () => (selected.some(hasTarget) ? [texts.isInside] : []);
-  new ChangeDialog(
-    { kind, inputs, notes, read, write: (items) => callOnce("copy_batch", { ...names, items }) },
-    ondone,
-  );
+  new ChangeDialog({ kind, inputs, notes, read }, ondone);
   target.select();
 }
 

@@ -1,10 +1,15 @@
 // The dialog for a change to many keys: the preview, the transactions one by one, and the report.
 
-import { call, failure } from "../lib/api.js";
+import { call, callOnce, failure, stream } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import { button, errorBox, fill, h, onFirstClick, warning } from "../lib/dom.js";
+import { button, checkbox, errorBox, fill, h, onFirstClick, warning } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
-import { Plan } from "./plan.js";
+import { load, Plan } from "./plan.js";
+
+/** A batch is valid, so "invalid" is the error page of a proxy. */
+const UNCERTAIN = ["invalid", "offline", "uncertain"];
+/** How often a batch is sent without a result before the user is asked, and the pause between. */
+const [ATTEMPTS, RETRY_MS] = [3, 1000];
 
 /** Sends the event `end` when a change has ended or stopped. */
 export const bulkWrites = new EventTarget();
@@ -13,9 +18,9 @@ export const bulkWrites = new EventTarget();
  * A `change` has these parts:
  *
  *     kind              a key of `texts.changes`
- *     inputs            the elements of the form. Without them, the preview begins at once
+ *     inputs            optional: the elements of the form
+ *     isReady           whether the preview begins at once
  *     read(limits, signal)   yields the messages of the preview
- *     write(items)      makes the call for one batch
  *     notes()           optional: returns warnings for the preview
  */
 export class ChangeDialog {
@@ -23,12 +28,13 @@ export class ChangeDialog {
   #words;
   #ondone;
   #plan;
+  #limits;
   #reading = new AbortController();
   /** What the answered transactions have done. Null before the first one is sent. */
   #done = null;
   #isWriting = false;
   #shallStop = false;
-  #inputs = h("fieldset", { class: "stack" });
+  #inputs = h("fieldset", { class: "stack", oninput: () => this.#ask() });
   #content = h("div", { class: "stack" });
   #summary = h("div", { class: "stack", "aria-live": "polite" });
   #buttons = h("div", { class: "bar" });
@@ -43,11 +49,11 @@ export class ChangeDialog {
     [this.#change, this.#words, this.#ondone] = [change, texts.changes[change.kind], ondone];
     const only = (handle) => (event) => {
       event.preventDefault();
-      handle();
+      handle(event);
     };
     const form = h(
       "form",
-      { onsubmit: only(() => this.#preview()), oninput: () => this.#ask() },
+      { onsubmit: only(() => this.#preview()) },
       fill(this.#inputs, change.inputs),
       this.#content,
       this.#summary,
@@ -61,13 +67,14 @@ export class ChangeDialog {
       onclose,
       // A held Enter would also press the next buttons: Stop, and then Close.
       onkeydown: (event) => event.key === "Enter" && event.repeat && event.preventDefault(),
-      oncancel: only(() => this.#stopOrClose()),
+      // An input for a file has this event, too.
+      oncancel: only(({ target }) => target === this.#dialog && this.#stopOrClose()),
     };
     this.#dialog = h("dialog", attributes, h("h2", {}, this.#words.title), form);
     document.body.append(this.#dialog);
     this.#ask();
     this.#dialog.showModal();
-    if (!change.inputs) this.#preview();
+    if (change.isReady) this.#preview();
   }
 
   #stopOrClose() {
@@ -85,7 +92,7 @@ export class ChangeDialog {
   #show(summary, leaveLabel, action) {
     fill(this.#summary, summary);
     this.#leave.textContent = leaveLabel;
-    fill(this.#buttons, h("span", { class: "gap" }), this.#leave, action);
+    fill(this.#buttons, h("span", { class: "gap" }), this.#leave, ...[action].flat());
     if (!this.#dialog.contains(document.activeElement)) this.#leave.focus({ preventScroll: true });
   }
 
@@ -100,26 +107,28 @@ export class ChangeDialog {
     this.#reading.abort();
     const { signal } = (this.#reading = new AbortController());
     const plan = new Plan();
-    [this.#done, this.#inputs.disabled] = [null, false];
+    fill(this.#content);
     this.#show(
       [h("p", { class: "hint" }, texts.reading), h("progress", { "aria-label": texts.preview })],
       texts.cancel,
     );
     try {
-      for await (const message of this.#change.read(await call("request_limits", {}, signal), signal)) {
-        plan.add(message);
-        fill(this.#content, plan.draw());
+      const limits = await call("request_limits", {}, signal);
+      for await (const message of this.#change.read(limits, signal)) {
+        await plan.add(message);
+        signal.throwIfAborted();
+        fill(this.#content, plan.totals());
       }
-      if (!signal.aborted) this.#offer(plan);
+      if (!signal.aborted) this.#offer(plan, limits);
     } catch (error) {
       if (failure(error) && !signal.aborted) this.#ask(problemBox(error));
     }
   }
 
-  #offer(plan) {
-    this.#plan = plan;
+  #offer(plan, limits) {
+    [this.#plan, this.#limits] = [plan, limits];
+    fill(this.#content, this.#change.notes?.().map(warning), plan.totals(), plan.list());
     if (!plan.keys) return this.#show(h("p", {}, texts.nothingToDo), texts.close);
-    fill(this.#content, this.#change.notes?.().map(warning), plan.draw());
     const count = plan.batches.length;
     const summary = count === 1 ? h("p", {}, texts.oneTransaction) : warning(texts.manyTransactions(count));
     const look = this.#change.kind === "delete" ? "primary danger" : "primary";
@@ -129,11 +138,12 @@ export class ChangeDialog {
 
   async #write() {
     const { batches, keys } = this.#plan;
-    const done = (this.#done ??= { batches: 0, keys: 0, first: 0, last: 0 });
+    const done = (this.#done ??= { batches: 0, keys: 0, found: 0, skipped: new Plan(), left: new Set() });
     const progress = h("progress", { max: batches.length, "aria-label": this.#words.title });
     const counter = h("p", { "aria-live": "off" });
     const keepPage = (event) => event.preventDefault();
-    [this.#isWriting, this.#shallStop, this.#inputs.disabled] = [true, false, true];
+    [this.#isWriting, this.#shallStop] = [true, false];
+    fill(this.#inputs);
     fill(this.#content);
     this.#show([counter, progress], texts.stop);
     addEventListener("beforeunload", keepPage);
@@ -143,9 +153,7 @@ export class ChangeDialog {
           done.batches,
           texts.progress(this.#words.done, done.keys, keys),
         ];
-        const answer = await this.#change.write(batches[done.batches].items);
-        done.keys += answer.keys;
-        if (answer.keys) [done.first, done.last] = [done.first || answer.revision, answer.revision];
+        await this.#writeBatch(done);
       }
       this.#report(null);
     } catch (error) {
@@ -157,37 +165,89 @@ export class ChangeDialog {
     }
   }
 
+  /** Write the next batch. If an answer is lost, a further call finds out which keys are written. */
+  async #writeBatch(done) {
+    const { batches } = this.#plan;
+    const batch = await load(batches[done.batches]);
+    const fields = { ...this.#limits, ...batch, is_continued: done.batches + 1 < batches.length };
+    fields.rows = batch.rows.map((row) => ({ ...row, before: undefined }));
+    let answer;
+    for (let attempt = 1; !answer; attempt++) {
+      try {
+        answer = await callOnce("write_batch", fields);
+      } catch (error) {
+        done.hasDoubt ||= UNCERTAIN.includes(error.kind);
+        const mayPass = [...UNCERTAIN, "unavailable"].includes(error.kind);
+        if (!mayPass || attempt === ATTEMPTS || this.#shallStop) throw error;
+        await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+      }
+    }
+    const reasons = new Map(answer.skipped.map(({ key, kind }) => [key, kind]));
+    const rows = batch.rows.filter(({ key }) => reasons.has(key));
+    await done.skipped.add({ rows: rows.map((row) => ({ ...row, kind: reasons.get(row.key) })) });
+    for (const { key } of rows) done.left.add(key);
+    done.keys += answer.written;
+    done[done.hasDoubt ? "keys" : "found"] += answer.found;
+    done.revision ??= batch.revision;
+    done.hasDoubt = false;
+  }
+
   #report(error) {
     const [{ batches, keys }, done] = [this.#plan, this.#done];
     const lines = [
       h("h3", {}, texts.progress(this.#words.done, done.keys, keys)),
-      done.keys > 0 && h("p", { class: "hint" }, texts.written(done)),
+      done.found > 0 && h("p", {}, texts.doneByOthers(done.found)),
+      done.keys > 0 && h("p", { class: "hint" }, texts.howToUndo(done.revision)),
     ];
+    const skipped = [...done.skipped.totals(), ...done.skipped.list()];
+    const unsent = done.batches + Number(Boolean(done.hasDoubt));
+    const undo = (done.keys > 0 || done.hasDoubt) && button(texts.undo, onFirstClick(() => this.#undo(unsent)));
     if (done.batches === batches.length) {
-      this.#show([...lines, done.keys < keys && h("p", {}, texts.othersWereGone)], texts.close);
+      this.#show([...lines, ...skipped], texts.close, [undo]);
       return this.#ondone();
     }
-    // A batch is valid, so "invalid" is the error page of a proxy.
-    const isUncertain = ["invalid", "offline", "uncertain"].includes(error?.kind);
-    const unsent = done.batches + Number(isUncertain);
     const parts = [
-      describe(texts.parts.done, batches.slice(0, done.batches)),
+      describe(texts.parts.done, batches.slice(0, done.batches), done.left.size),
       describe(texts.parts.unknown, batches.slice(done.batches, unsent)),
       describe(texts.parts.notDone, batches.slice(unsent)),
     ];
     const problem =
-      error && problemBox(isUncertain ? { kind: "unknown_outcome", message: error.message } : error);
-    const needsPreview = isUncertain || error?.kind === "conflict";
-    const proceed = onFirstClick(() => (needsPreview ? this.#preview() : this.#write()));
-    const next = button(needsPreview ? texts.previewAgain : texts.continue, proceed);
-    this.#show([...lines, ...parts, problem], texts.close, next);
+      error && problemBox(UNCERTAIN.includes(error.kind) ? { kind: "uncertain", message: error.message } : error);
+    const next = button(texts.continue, onFirstClick(() => this.#write()));
+    this.#show([...lines, ...parts, ...skipped, problem], texts.close, [undo, next]);
+  }
+
+  /** Offer to make the keys of the first batches as they were in the preview. The report stays open. */
+  #undo(count) {
+    const [batches, { left }] = [this.#plan.batches.slice(0, count), this.#done];
+    restoreDialog("undo", [], async function* (fields, signal) {
+      for (const batch of batches) {
+        const { rows, revision } = await load(batch);
+        const written = rows.filter(({ key }) => !left.has(key));
+        const keys = written.flatMap(({ key, source }) => (source ? [{ key }, { key: source }] : { key }));
+        yield* stream("plan_undo", { ...fields, keys, revision }, signal);
+      }
+    });
   }
 }
 
+/** Open the dialog for a change that brings back old keys, which may have had leases. */
+export function restoreDialog(kind, inputs, read, notes, ondone) {
+  const expired = h("input", { type: "checkbox" });
+  const change = {
+    kind,
+    notes,
+    isReady: true,
+    inputs: [...inputs, checkbox(texts.restoresExpired, expired)],
+    read: (limits, signal) => read({ ...limits, restores_expired: expired.checked }, signal),
+  };
+  new ChangeDialog(change, ondone);
+}
+
 /** Return the number of keys in successive batches, with the first and the last one. */
-function describe(title, batches) {
+function describe(title, batches, skipped = 0) {
   if (!batches.length) return null;
-  const keys = batches.reduce((sum, batch) => sum + batch.keys, 0);
+  const keys = batches.reduce((sum, batch) => sum + batch.keys, -skipped);
   const ends = [...new Set([batches[0].first, batches.at(-1).last])].map((key) => showShortKey(key));
   return h(
     "div",

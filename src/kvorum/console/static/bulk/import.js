@@ -1,60 +1,73 @@
-// Imports a file. The console's process reads it, with the reader of `kvorumctl import`.
+// Imports a file. The console's process reads it piece by piece, with the reader of `kvorumctl import`.
 
-import { CallError, callOnce, stream } from "../lib/api.js";
-import { checkbox, field, h } from "../lib/dom.js";
+import { CallError, stream } from "../lib/api.js";
+import { showShortKey } from "../lib/bytes.js";
+import { checkbox, field, h, select } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
 import { ChangeDialog } from "./dialog.js";
 
-/** In Base64, the file must fit into CALL_BYTES of limits.py. */
-const MAX_FILE_BYTES = 23 * 1024 * 1024;
+const PIECE_BYTES = 4 * 1024 * 1024;
+/** A Map holds no more keys. */
+const MAX_KEYS = 2 ** 24;
 
 export function importKeys() {
-  const input = h("input", { type: "file", required: true });
+  let file, leftOut;
+  const name = h("p", { class: "code" }, texts.noFile);
+  // A browser ignores the choice of the file that the input has already, even if its content is new.
+  const onchange = ({ target }) => {
+    file = target.files[0] ?? file;
+    [name.textContent, target.value] = [file?.name ?? texts.noFile, ""];
+  };
   const [overwrites, partial, emptyValues] = [1, 2, 3].map(() => h("input", { type: "checkbox" }));
-  const [encoding, leased] = [texts.encodings, texts.leasedChoices].map(choice);
+  const [encoding, leased] = [texts.encodings, texts.leasedChoices].map((labels) => select(labels, ""));
   const inputs = [
-    field(texts.file, input),
-    field(texts.encoding, encoding),
-    field(texts.leasedKeys, leased),
+    field(texts.file, h("input", { type: "file", onchange })),
+    name,
+    h("div", { class: "bar" }, field(texts.encoding, encoding), field(texts.leasedKeys, leased)),
     checkbox(texts.acceptsPartial, partial),
     checkbox(texts.acceptsEmptyValues, emptyValues),
     checkbox(texts.overwrites, overwrites),
   ];
-  let values, skipped;
   async function* read(limits, signal) {
+    if (!file) throw new CallError("file", texts.noFile);
     const fields = {
-      file: await inBase64(input.files[0]),
+      ...limits,
       encoding: encoding.value,
       leased: leased.value,
       partial: partial.checked,
       empty_values: emptyValues.checked,
+      overwrites: overwrites.checked,
     };
-    const parts = [];
-    for await (const part of stream("read_import", fields, signal)) parts.push(part);
-    signal.throwIfAborted(); // a later preview may have read another file
-    values = new Map(parts.flatMap(({ items }) => items.map(({ key, value }) => [key, value])));
-    skipped = parts[0].skipped;
-    for (const { items } of parts)
-      yield* stream("plan_import", { ...limits, items, overwrites: overwrites.checked }, signal);
+    const digests = new Map();
+    leftOut = 0;
+    for (let start = 0; !fields.is_last; start += PIECE_BYTES) {
+      fields.piece = await inBase64(file.slice(start, start + PIECE_BYTES));
+      fields.is_last = start + PIECE_BYTES >= file.size;
+      for await (const message of stream("plan_import", fields, signal)) {
+        if (message.rows) yield { ...message, rows: message.rows.filter((row) => isNew(row, digests)) };
+        else [fields.position, leftOut] = [message.position, leftOut + message.leased];
+      }
+    }
   }
-  const withValue = (item) => ({ ...item, value: values.get(item.key) });
-  const write = (items) => callOnce("import_batch", { items: items.map(withValue) });
-  const notes = () => (skipped ? [texts.leasedAreSkipped(skipped)] : []);
-  new ChangeDialog({ kind: "import", inputs, read, write, notes });
+  const notes = () => (leftOut ? [texts.leasedAreSkipped(leftOut)] : []);
+  new ChangeDialog({ kind: "import", inputs, read, notes });
 }
 
-function choice(labels) {
-  const options = Object.entries(labels).map(([value, label]) => h("option", { value }, label));
-  return h("select", {}, options);
+/** Return whether no earlier piece had the key. Throws a CallError if it had another value. */
+function isNew({ key, digest }, digests) {
+  const known = digests.get(key);
+  if (known && known !== digest) throw new CallError("invalid", texts.repeatsKey(showShortKey(key)));
+  if (digests.size === MAX_KEYS) throw new CallError("invalid", texts.tooManyKeys);
+  digests.set(key, digest);
+  return !known;
 }
 
-/** Return the content of a file. Throws a CallError. */
-function inBase64(file) {
-  if (file.size > MAX_FILE_BYTES) throw new CallError("file", texts.fileTooLarge(MAX_FILE_BYTES));
+/** Return the content of a blob. Throws a CallError. */
+function inBase64(blob) {
   return new Promise((resolve, reject) => {
     const reader = new FileReader();
     reader.onload = () => resolve(reader.result.split(";base64,")[1] ?? "");
     reader.onerror = () => reject(new CallError("file", reader.error.message));
-    reader.readAsDataURL(file);
+    reader.readAsDataURL(blob);
   });
 }

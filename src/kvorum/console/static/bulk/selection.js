@@ -2,7 +2,7 @@
 
 import { button, checkbox, fill, h } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
-import { copyKeys, deleteKeys, exportKeys } from "./actions.js";
+import { copyKeys, deleteKeys, exportKeys, revertKeys } from "./actions.js";
 
 export class Selection {
   #keys = new Set();
@@ -29,9 +29,10 @@ export class Selection {
     const remove = button(texts.changes.delete.opens, () => deleteKeys(this.#list(), clear), {
       class: "danger",
     });
+    const revert = button(texts.changes.restore.opens, () => revertKeys(this.#list(), Number(revision)));
     this.#actions = [
       button(texts.export, () => exportKeys(this.#list(), Number(revision))),
-      ...(canWrite ? [copy("copy"), copy("rename"), remove] : []),
+      ...(!canWrite ? [] : revision ? [revert] : [copy("copy"), copy("rename"), remove]),
     ];
   }
 

@@ -1,5 +1,6 @@
 // The page of deleted keys (deleted.py).
 
+import { restoreDeletion } from "../bulk/actions.js";
 import { call, CallError, failure } from "../lib/api.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
@@ -86,9 +87,15 @@ class DeletedKeys extends Results {
     if (!deletion) return;
     const { revision, count, rows } = deletion;
     this.#count += count;
-    if (count > rows.length) {
-      const before = link({ page: "keys", key: "", revision: String(revision - 1) }, {}, texts.storeBefore);
-      const note = h("td", { colspan: 3 }, texts.moreKeys(rows.length, count), before);
+    if (count > 1) {
+      const listAgain = () => this.replaceWith(new DeletedKeys(this.#prefix, this.#until, false));
+      const restore = () => restoreDeletion(this.#prefix, revision, listAgain);
+      const note = h(
+        "td",
+        { colspan: 3 },
+        texts.manyKeys(rows.length, count),
+        !this.#isReadOnly && button(texts.restoreAll, restore),
+      );
       this.#rows.append(
         h("tr", { class: "note" }, h("td", { "data-label": texts.revision }, revision), note),
       );

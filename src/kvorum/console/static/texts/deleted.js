@@ -16,10 +16,9 @@ export const texts = {
     (oldest > 1 ? `The history is compacted up to revision ${oldest}.` : "The history was never compacted."),
   existsAgain: "Exists again",
   neverStored: "created by the same transaction",
-  moreKeys: (shown, count) =>
-    `This revision deleted ${counted(count, "key")}, of which the list has ${number(shown)}. ` +
-    "A longer prefix lists others. ",
-  storeBefore: "Open the store before it",
+  manyKeys: (shown, count) =>
+    `This revision deleted ${counted(count, "key")}${shown < count ? `, of which the list has ${number(shown)}` : ""}. `,
+  restoreAll: "Restore the whole deletion…",
   noDeletions: "No deleted keys",
   whyNoDeletions: "This part of the history has no deletion of a key with this prefix.",
   restoreKey: "Restore this key?",

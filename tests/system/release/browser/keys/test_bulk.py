@@ -53,7 +53,7 @@ def test_the_keyboard_selects_what_is_deleted(page: Page, console: Console, clie
     check_layout(page)
     press(page, "Delete…")
     expect(page.locator("dialog")).to_contain_text("This is one transaction")
-    expect(page.locator("dialog li")).to_have_text([SCRIPT, "a/1", "a/2", "b"])
+    expect(page.locator("dialog td:first-child")).to_have_text([SCRIPT, "a/1", "a/2", "b"])
     check_layout(page)
     press(page, "Delete 4 keys", "Close")
     expect(rows(page)).to_have_text(["a", "bb"])
@@ -72,7 +72,7 @@ def test_a_copy_writes_what_the_last_preview_has_shown(page: Page, console: Cons
     press(page, "Copy…")
     page.get_by_label("New prefix").fill("b/")
     press(page, "Preview")
-    expect(groups(page)).to_contain_text(["Skipped, because they exist1 key", "To create2 keys"])
+    expect(groups(page)).to_contain_text(["To create2 keys", "Skipped, because they exist1 key"])
     box(page, "Overwrite keys that exist").check()
     expect(groups(page)).to_have_count(0)
     press(page, "Preview")
@@ -90,18 +90,18 @@ def test_a_stop_and_a_conflict_are_reported_exactly(page: Page, console: Console
     put_keys(client, "a/", 150)
     visit(page, console)
     preview_rename(page)
-    page.route("**/copy_batch", stop_meanwhile, times=1)
+    page.route("**/write_batch", stop_meanwhile, times=1)
     press(page, "Rename 150 keys")
     expect(groups(page)).to_have_text(["Done: 64 keysa/0000 … a/0063", "Not done: 86 keysa/0064 … a/0149"])
     assert client.count(prefix("b/")) == 64
     client.delete("a/0140")
     press(page, "Continue")
-    expect(groups(page)).to_contain_text(["Done: 128 keys", "Not done: 22 keys"])
-    press(page, "Preview again", "Rename 21 keys", "Close")
+    expect(page.locator("dialog")).to_contain_text("Renamed 149 of 150 keys")
+    expect(page.locator("dialog td:first-child")).to_have_text(["a/0140 → b/0140"])
     assert list(store(client)) == [f"b/{number:04}" for number in range(150) if number != 140]
 
 
-def test_a_lost_answer_is_reported_as_unknown(page: Page, console: Console, client: Client) -> None:
+def test_a_lost_answer_is_unknown_until_the_next_one(page: Page, console: Console, client: Client) -> None:
     def lose_answer(route: Route) -> None:
         route.fetch()
         route.abort()
@@ -109,10 +109,13 @@ def test_a_lost_answer_is_reported_as_unknown(page: Page, console: Console, clie
     put_keys(client, "a/", 150)
     visit(page, console)
     preview_rename(page)
-    page.route("**/copy_batch", lose_answer)
+    page.route("**/write_batch", lose_answer)
     press(page, "Rename 150 keys")
-    expect(groups(page)).to_contain_text(["Unknown, either all or none: 64 keys", "Not done: 86 keys"])
+    expect(groups(page)).to_contain_text(["Unknown: 64 keys", "Not done: 86 keys"])
     assert (client.count(prefix("a/")), client.count(prefix("b/"))) == (86, 64)
+    page.unroute("**/write_batch")
+    press(page, "Continue")
+    expect(page.locator("dialog")).to_contain_text("Renamed 150 keys")
 
 
 def test_the_report_stays_when_the_login_ends(page: Page, kvorum: Member) -> None:
@@ -134,38 +137,43 @@ def test_an_export_of_the_past_restores_all_bytes(page: Page, console: Console, 
     put_keys(client, "many/", 4200)
     with client.lease(600) as lease:
         client.put(bytes(range(256)), bytes(range(256)) * 4000, lease=lease)
+        for number in range(4):  # so that the file has several pieces
+            client.put(f"large/{number}", "ü" * 500_000)
         before = client.range(EVERYTHING)
     client.delete(EVERYTHING)
     visit(page, console)
     go_to(page, before.revision)
     press(page, "Select")
     box(page, "All keys").check()
-    expect(page.locator(".selection button")).to_have_text(["Export"])
+    expect(page.locator(".selection button")).to_have_text(["Export", "Restore…"])
     with page.expect_download() as download:
         press(page, "Export")
-    expect(page.get_by_role("alert")).to_contain_text(f"4,201 keys as of revision {before.revision}")
+    expect(page.get_by_role("alert")).to_contain_text(f"4,205 keys as of revision {before.revision}")
     press(page, "Close", "Back to now", "Import…")
     page.get_by_label("File from").set_input_files(download.value.path())
     press(page, "Preview")
-    expect(page.locator("dialog")).to_contain_text("1 key in the file had a lease")
-    press(page, "Import 4,201 keys", "Close")
+    expect(page.locator("dialog")).to_contain_text("would lose its lease")
+    page.get_by_label("Keys that had a lease").select_option("permanent")
+    press(page, "Preview", "Import 4,205 keys", "Close")
     assert [(kv.key, kv.value) for kv in client.range(EVERYTHING)] == [(kv.key, kv.value) for kv in before]
 
 
-def test_a_wrong_file_is_explained(page: Page, console: Console, tmp_path: Path) -> None:
+def test_a_wrong_file_is_explained_and_read_again(page: Page, console: Console, tmp_path: Path) -> None:
     visit(page, console)
     press(page, "Import…")
     reasons = {
-        SCRIPT: "cannot read this file",
-        "null": 'no list "kvs"',
-        '{"kvs": [{"key": "YQ=="}, {"key": "colour"}]}': "entry 2 needs a key and a value in Base64",
-        '{"kvs": [{"key": "YQ=="}, {"key": "YQ=="}]}': "this key twice: a",
+        SCRIPT: "valid JSON",
+        '{"key": "name", "value": "blue"}': "does not say whether it is text or Base64",
+        '{"text": {"port": 8080}}': "not a string in quotes",
+        '{"text": {"a": "1"}}' + " " * 5_000_000 + '{"text": {"a": "2"}}': "repeats the key a",
+        '{"header": {"revision": 1}}': "There is nothing to write",
+        '{"text": {"name": "blue"}}': "nameno keyblue",
     }
-    for number, (content, reason) in enumerate(reasons.items()):
-        (file := tmp_path / f"{number}.json").write_text(content)
+    for content, reason in reasons.items():
+        (file := tmp_path / "keys.json").write_text(content)
         page.get_by_label("File from").set_input_files(file)
         press(page, "Preview")
-        expect(page.get_by_role("alert")).to_contain_text(reason)
+        expect(page.locator("dialog")).to_contain_text(reason)
 
 
 def test_a_read_only_console_only_exports(page: Page, member: Member) -> None:

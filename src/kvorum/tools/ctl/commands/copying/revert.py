@@ -17,6 +17,7 @@ from kvorum.client.results import key_value
 from kvorum.config.flags import BOOL, INT, LIST, STRING, Flag
 from kvorum.diagnosis import replay, times
 from kvorum.diagnosis.inspect import NeedsKvorumError
+from kvorum.diagnosis.key_changes import CHANGED, DELETE, KINDS, LEASE_GONE, RESET, RESTORE, TOO_LARGE
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
@@ -24,13 +25,6 @@ from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_E
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.cli.typed_time import is_relative, parse_time
 from kvorum.tools.ctl.commands.copying.revert_plan import (
-    CHANGED,
-    DELETE,
-    KINDS,
-    LEASE_GONE,
-    RESET,
-    RESTORE,
-    TOO_LARGE,
     Differences,
     Revert,
     differences,
@@ -220,8 +214,8 @@ def _show_preview(revert: Revert, say: Say) -> None:
     _show(revert.skipped, say, LEASE_GONE)
     if leased := revert.planned.leased:
         say(f"Warning: this changes {_keys(leased)} with an active lease. A client may use them as locks.")
-    if revert.made_permanent:
-        say(f"Warning: this writes {_keys(revert.made_permanent)} without the lease. They never expire.")
+    if permanent := revert.writer.made_permanent:
+        say(f"Warning: this writes {_keys(permanent)} without the lease. They never expire.")
     if not revert.planned:
         say("Nothing to revert.")
 

@@ -1,68 +1,29 @@
-"""The changes that make keys as they were, and the transactions that write them.
+"""The changes that make keys as they were. ``diagnosis/key_changes.py`` writes them.
 
 Old and present keys are two sorted streams, and the changes wait in a temporary file. So the memory does not
 grow with the number of keys, and a compaction after the preview does no harm.
 """
 
-import asyncio
 import struct
 import tempfile
-import time
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from typing import IO, Final, NamedTuple, final
+from typing import IO, Final, final
 
-from kvorum.client import AsyncClient, Delete, Get, KeyRange, KeyValue, KeyValues, Put, mod_revision
-from kvorum.console.txn_limits import HEADER_BYTES, OPERATION_BYTES, txn_limits
+from kvorum.client import KeyRange, KeyValue, KeyValues
+from kvorum.diagnosis.key_changes import KINDS, ChangeWriter, Difference, difference
 from kvorum.diagnosis.scan import scan
-from kvorum.errors import DEADLINE_EXCEEDED, ERR_LEASE_NOT_FOUND, ERR_REQUEST_TOO_LARGE, UNAVAILABLE
+from kvorum.diagnosis.txn_limits import txn_limits
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.client import Client
-from kvorum.tools.ctl.errors import CallError
-
-RESTORE: Final = "restore"
-"""The key was deleted."""
-RESET: Final = "reset"
-"""The key has another value or lease."""
-DELETE: Final = "delete"
-"""The key is new."""
-LEASE_GONE: Final = "lease_gone"
-"""The key had a lease that has ended. It stays as it is now."""
-CHANGED: Final = "changed"
-"""The key has changed after the preview. It stays as it is now."""
-TOO_LARGE: Final = "too_large"
-"""The key does not fit into a request together with its comparison. It stays as it is now."""
-KINDS: Final = (RESTORE, RESET, DELETE, LEASE_GONE, CHANGED, TOO_LARGE)
 
 _SAMPLES: Final = 10
 """Keys of each kind that a person is shown."""
 _MEMORY_BYTES: Final = 4 << 20
 """Changes up to this size need no temporary file."""
-_ATTEMPTS: Final = 5
-"""How often a transaction is sent without a result. Together they outlast an election."""
-_RETRY_SECONDS: Final = 0.5
 _RECORD: Final = struct.Struct("<BIIqqq")
-
-
-@final
-class Difference(NamedTuple):
-    """One key that differs. ``value`` and ``lease`` are the old ones."""
-
-    kind: str
-    key: bytes
-    value: bytes
-    lease: int
-    seen_revision: int
-    """The key's ``mod_revision`` in the preview, or 0 if it did not exist."""
-    seen_lease: int
-
-    def is_done(self, present: KeyValue | None) -> bool:
-        """Return whether the key is as it shall be."""
-        if present is None or self.kind == DELETE:
-            return present is None and self.kind == DELETE
-        return (present.value, present.lease) == (self.value, self.lease)
 
 
 @final
@@ -79,7 +40,7 @@ class Differences:
 
     def add(self, change: Difference) -> None:
         """Append a change. Raises CtlError if the temporary file cannot grow."""
-        kind, key, value, lease, seen_revision, seen_lease = change
+        kind, key, value, lease, seen_revision, seen_lease = change[:6]
         head = _RECORD.pack(KINDS.index(kind), len(key), len(value), lease, seen_revision, seen_lease)
         try:
             self._file.write(head + key + value)
@@ -98,8 +59,8 @@ class Differences:
         read = self._file.read
         self._file.seek(0)
         while head := read(_RECORD.size):
-            kind, key_bytes, value_bytes, *numbers = _RECORD.unpack(head)
-            yield Difference(KINDS[kind], read(key_bytes), read(value_bytes), *numbers)
+            kind, key_bytes, value_bytes, lease, revision, seen_lease = _RECORD.unpack(head)
+            yield Difference(KINDS[kind], read(key_bytes), read(value_bytes), lease, revision, seen_lease)
 
 
 @contextmanager
@@ -113,16 +74,11 @@ def differences(old: Iterator[KeyValue], present: Iterator[KeyValue]) -> Iterato
     """Yield the changes that turn the present keys into the old ones. Both are in the order of their keys."""
     was, now = next(old, None), next(present, None)
     while was or now:
-        if was and (not now or was.key < now.key):
-            yield Difference(RESTORE, was.key, was.value, was.lease, 0, 0)
-            was = next(old, None)
-        elif now and (not was or now.key < was.key):
-            yield Difference(DELETE, now.key, b"", 0, now.mod_revision, now.lease)
-            now = next(present, None)
-        elif was and now:
-            if (was.value, was.lease) != (now.value, now.lease):
-                yield Difference(RESET, was.key, was.value, was.lease, now.mod_revision, now.lease)
-            was, now = next(old, None), next(present, None)
+        key = min(kv.key for kv in (was, now) if kv)
+        left, right = (kv if kv and kv.key == key else None for kv in (was, now))
+        if change := difference(left, right):
+            yield change
+        was, now = next(old, None) if left else was, next(present, None) if right else now
 
 
 @final
@@ -147,15 +103,16 @@ class Revert:
     ) -> None:
         self._run: Final = client.run
         self._etcd: Final = client.for_recipes()
-        self._restores_expired: Final = restores_expired
         self.planned: Final = planned
         self.skipped: Final = skipped
-        self.reverted = 0
-        """Number of planned keys that are now as they were."""
-        self.made_permanent = 0
-        """Number of planned keys that are written without their lease."""
-        self._most_operations, most_bytes = self._run(txn_limits(self._etcd))
-        self._most_bytes: Final = min(most_bytes, request_bytes or most_bytes) - HEADER_BYTES
+        operations, most_bytes = self._run(txn_limits(self._etcd))
+        most_bytes = min(most_bytes, request_bytes or most_bytes)
+        self.writer: Final = ChangeWriter(self._etcd, operations, most_bytes, skipped.add, restores_expired)
+
+    @property
+    def reverted(self) -> int:
+        """The number of planned keys that are now as they were."""
+        return self.writer.written + self.writer.found
 
     def read(self, keys: KeyRange, revision: int, progress: ProgressLine) -> Iterator[KeyValue]:
         """Yield the keys of the cluster at a revision. Raises CallError."""
@@ -173,106 +130,12 @@ class Revert:
 
     def plan(self, changes: Iterable[Difference]) -> None:
         """Add changes to ``planned``, or to ``skipped`` if their lease is gone. Nothing is written."""
-        for batch in self._batches(changes):
-            for change in self._with_living_leases(batch):
+        for batch in self.writer.batches(changes):
+            for change in self._run(self.writer.with_living_leases(batch)):
                 self.planned.add(change)
 
     def write(self, progress: ProgressLine) -> None:
         """Write the planned changes. Raises CallError. Then the last transaction may have succeeded."""
-        for batch in self._batches(self.planned):
-            self._write_batch(batch)
+        for batch in self.writer.batches(self.planned):
+            self._run(self.writer.write(batch))
             progress.add(len(batch))
-
-    def _batches(self, changes: Iterable[Difference]) -> Iterator[list[Difference]]:
-        """Yield as many changes at a time as fit into one transaction, and at least one."""
-        batch: list[Difference] = []
-        used = 0
-        for change in changes:
-            size = 2 * len(change.key) + len(change.value) + OPERATION_BYTES
-            if batch and (len(batch) == self._most_operations or used + size > self._most_bytes):
-                yield batch
-                batch, used = [], 0
-            batch.append(change)
-            used += size
-        if batch:
-            yield batch
-
-    def _write_batch(self, batch: list[Difference]) -> None:
-        """Write the keys that are as in the preview. The comparisons make it safe to send a write again."""
-        attempts = 0
-        while batch:
-            try:
-                rest = self._try_batch(batch)
-                problem = CtlError(EXIT_ERROR, "a transaction fails, although its keys have not changed")
-            except CallError as error:
-                if error.status not in (UNAVAILABLE, DEADLINE_EXCEEDED):
-                    raise
-                rest, problem = batch, error
-            if rest == batch:
-                attempts += 1
-                if attempts == _ATTEMPTS:
-                    raise problem
-                time.sleep(_RETRY_SECONDS)
-            batch = rest
-
-    def _try_batch(self, batch: list[Difference]) -> list[Difference]:
-        """Send one transaction. Returns the changes that remain to be written."""
-        unchanged = [mod_revision(change.key) == change.seen_revision for change in batch]
-        writes = [
-            Delete(one.key) if one.kind == DELETE else Put(one.key, one.value, one.lease) for one in batch
-        ]
-        try:
-            written = self._run(self._etcd.txn(when=unchanged, then=writes))
-        except CallError as error:
-            if error.message == ERR_LEASE_NOT_FOUND.message:
-                return self._with_living_leases(batch)
-            is_too_large = (
-                error.message == ERR_REQUEST_TOO_LARGE.message or "larger than max" in error.message
-            )
-            if not is_too_large or len(batch) > 1:
-                raise
-            self._skip(batch[0], TOO_LARGE)
-            return []
-        if not written:
-            return self._still_unchanged(batch)
-        self.reverted += len(batch)
-        return []
-
-    def _still_unchanged(self, batch: list[Difference]) -> list[Difference]:
-        """Return the changes whose keys are as in the preview. The others are done already, or skipped."""
-        read = self._run(self._etcd.txn(then=[Get(change.key) for change in batch]))
-        found = {pair.key: pair for part in read.results if isinstance(part, KeyValues) for pair in part}
-        rest = []
-        for change in batch:
-            present = found.get(change.key)
-            if change.seen_revision == (present.mod_revision if present else 0):
-                rest.append(change)
-            elif change.is_done(present):
-                self.reverted += 1
-            else:
-                self._skip(change, CHANGED)
-        return rest
-
-    def _with_living_leases(self, batch: list[Difference]) -> list[Difference]:
-        """Return the changes that need no lease that is gone. The others are skipped."""
-        leases = list({change.lease for change in batch} - {0})
-        gone = self._run(_gone_leases(self._etcd, leases)) if leases else set()
-        rest = []
-        for change in batch:
-            if change.lease not in gone:
-                rest.append(change)
-            elif self._restores_expired and change.kind == RESTORE:
-                rest.append(change._replace(lease=0))
-                self.made_permanent += 1
-            else:
-                self._skip(change, LEASE_GONE)
-        return rest
-
-    def _skip(self, change: Difference, reason: str) -> None:
-        self.skipped.add(change._replace(kind=reason, value=b""))
-
-
-async def _gone_leases(etcd: AsyncClient, leases: Sequence[int]) -> set[int]:
-    """Return the leases that have ended. The leader is asked for each, because a list may be old."""
-    found = await asyncio.gather(*map(etcd.leases.status, leases))
-    return {lease for lease, status in zip(leases, found, strict=True) if status is None}

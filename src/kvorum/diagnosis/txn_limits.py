@@ -1,11 +1,11 @@
-"""How large a transaction may be. ``kvorumctl revert`` uses this module, too."""
+"""How large a transaction may be."""
 
 import re
 from contextlib import suppress
 from typing import Final
 
 from kvorum.client import AsyncClient, EtcdError, PermissionDeniedError, missing, value
-from kvorum.console import limits
+from kvorum.diagnosis import limits
 from kvorum.errors import ERR_TOO_MANY_OPS
 
 OPERATION_BYTES: Final = 48
