@@ -29,7 +29,7 @@ KEY: Final = f"{HIDDEN}/7"
 V2_ROOT: Final = {"user": "root", "password": "secret"}
 READS: Final = [name for name in (*table.READS, *table.FILES) if name != "simulate"]
 """The simulator does not use the cluster. With its low priority, it is slow on a busy machine."""
-FOR_ALL: Final = ("readable", "check_yaml", "read_import", "transaction_code")
+FOR_ALL: Final = ("readable", "check_yaml", "transaction_code")
 """Calls that need no login, because they ask no member."""
 FOR_USERS: Final = (
     "revision_at",
@@ -96,10 +96,11 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
     """Valid fields for each call. Calls ignore the fields that they do not need."""
     with Client(guarded.endpoint, user="root", password="secret") as root:
         voter, learner = (f"{one.id:x}" for one in sorted(root.members.list(), key=lambda m: m.is_learner))
-    item = {"key": KEY, "end": "", "value": "new", "revision": 2, "replaces": 2}
+    item = {"key": KEY, "end": "", "value": "new", "revision": 2}
     keys = item | {"prefix": "", "separator": "/", "mod_revision": 2, "text": "class", "within": "both"}
-    many = {"selected": [{"key": "", "is_branch": True}], "items": [item], "max_ops": 9, "max_bytes": 9999}
-    copy = many | {"source": "", "target": "new/", "items": [item | {"replaces": 0}]}
+    rows = [item | {"kind": "reset", "value": ""}]
+    many = {"selected": [{"key": "", "is_branch": True}], "rows": rows, "max_ops": 9, "max_bytes": 9999}
+    piece = b64encode(json.dumps({"text": {KEY: "new"}}).encode()).decode()
     steps = {"when": [], "then": [{"action": "delete", "key": "", "is_prefix": True}], "otherwise": []}
     modified = json.loads(v2(guarded, "GET", "keys/old"))["node"]["modifiedIndex"]
     groups: dict[str, dict[str, Any]] = {
@@ -112,9 +113,10 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
         "revision_at": {"time": 2**50},
         "revision_times": {"revisions": [{"revision": 2}]},
         "slow": {},
-        "read_import": {"file": "W10=", "encoding": "", "leased": ""},
-        "plan_delete plan_import delete_batch import_batch export": many,
-        "plan_copy copy_batch": copy,
+        "plan_import": many | {"piece": piece, "is_last": True, "encoding": "", "leased": ""},
+        "plan_delete plan_revert plan_undo write_batch export": many | {"revision": 2, "keys": [item]},
+        "plan_restore": many | {"prefix": "", "revision": 4},
+        "plan_copy": many | {"source": "", "target": "new/"},
         "transaction transaction_code": steps,
         "v2_node v2_outcome v2_put v2_delete": {"key": "/old", "value": "new", "modified": modified},
         "leases preview_revoke revoke_lease": {"id": "7", "digest": "denied"},

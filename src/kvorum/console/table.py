@@ -60,11 +60,13 @@ READS: Final[dict[str, CallHandler]] = {
     "revision_at": revision_times.revision_at,
     "revision_times": revision_times.times_of,
     "check_yaml": values.check_yaml,
-    "request_limits": bulk_plan.request_limits,
+    "request_limits": bulk_write.request_limits,
     "plan_delete": bulk_plan.plan_delete,
     "plan_copy": bulk_plan.plan_copy,
-    "read_import": bulk_plan.read_import,
     "plan_import": bulk_plan.plan_import,
+    "plan_restore": bulk_plan.plan_restore,
+    "plan_revert": bulk_plan.plan_revert,
+    "plan_undo": bulk_plan.plan_undo,
     # Search, Deleted keys, Watch
     "search": search.search,
     "deleted": deleted.list_deleted,
@@ -97,9 +99,7 @@ WRITES: Final[dict[str, CallHandler]] = {
     # Keys
     "put": tree.put,
     "delete": tree.delete,
-    "delete_batch": bulk_write.delete_batch,
-    "copy_batch": bulk_write.copy_batch,
-    "import_batch": bulk_write.import_batch,
+    "write_batch": bulk_write.write_batch,
     # Transaction, v2 keys
     "transaction": transaction.run,
     "v2_put": v2_keys.put,

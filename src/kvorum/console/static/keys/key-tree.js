@@ -42,7 +42,7 @@ export class KeyTree extends Component {
     this.separator = separator;
     this.#about = about;
     this.#root = new Branch(this, prefix, 0);
-    this.selection = new Selection({ prefix, separator, revision }, !about.read_only && !revision, () => {
+    this.selection = new Selection({ prefix, separator, revision }, !about.read_only, () => {
       this.classList.toggle("selects", this.selection.isActive);
       for (const row of this.#root.rows()) this.drawBox(row);
     });
