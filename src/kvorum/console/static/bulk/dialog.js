@@ -37,7 +37,7 @@ export class ChangeDialog {
   #inputs = h("fieldset", { class: "stack", oninput: () => this.#ask() });
   #content = h("div", { class: "stack" });
   #summary = h("div", { class: "stack", "aria-live": "polite" });
-  #buttons = h("div", { class: "bar" });
+  #buttons = h("div", { class: "bar buttons" });
   #leave = button(
     texts.cancel,
     onFirstClick(() => this.#stopOrClose()),
@@ -133,7 +133,8 @@ export class ChangeDialog {
     const summary = count === 1 ? h("p", {}, texts.oneTransaction) : warning(texts.manyTransactions(count));
     const look = this.#change.kind === "delete" ? "primary danger" : "primary";
     const agree = onFirstClick(() => this.#write());
-    this.#show(summary, texts.cancel, button(this.#words.action(plan.keys), agree, { class: look }));
+    this.#content.prepend(summary); // below the list it would be out of sight
+    this.#show([], texts.cancel, button(this.#words.action(plan.keys), agree, { class: look }));
   }
 
   async #write() {
@@ -201,7 +202,12 @@ export class ChangeDialog {
     ];
     const skipped = [...done.skipped.totals(), ...done.skipped.list()];
     const unsent = done.batches + Number(Boolean(done.hasDoubt));
-    const undo = (done.keys > 0 || done.hasDoubt) && button(texts.undo, onFirstClick(() => this.#undo(unsent)));
+    const undo =
+      (done.keys > 0 || done.hasDoubt) &&
+      button(
+        texts.undo,
+        onFirstClick(() => this.#undo(unsent)),
+      );
     if (done.batches === batches.length) {
       this.#show([...lines, ...skipped], texts.close, [undo]);
       return this.#ondone();
@@ -212,8 +218,12 @@ export class ChangeDialog {
       describe(texts.parts.notDone, batches.slice(unsent)),
     ];
     const problem =
-      error && problemBox(UNCERTAIN.includes(error.kind) ? { kind: "uncertain", message: error.message } : error);
-    const next = button(texts.continue, onFirstClick(() => this.#write()));
+      error &&
+      problemBox(UNCERTAIN.includes(error.kind) ? { kind: "uncertain", message: error.message } : error);
+    const next = button(
+      texts.continue,
+      onFirstClick(() => this.#write()),
+    );
     this.#show([...lines, ...parts, ...skipped, problem], texts.close, [undo, next]);
   }
 

@@ -2,7 +2,18 @@
 
 import { call, CallError, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import { button, errorBox, field, fill, h, redraw, select, table, warning } from "../lib/dom.js";
+import {
+  actionsTitle,
+  button,
+  errorBox,
+  field,
+  fill,
+  h,
+  redraw,
+  select,
+  table,
+  warning,
+} from "../lib/dom.js";
 import { pager } from "../lib/lists.js";
 import { texts } from "../texts/bulk.js";
 import { diffView } from "../values/diff-view.js";
@@ -46,7 +57,11 @@ export class Plan {
       const size = row.key.length + (row.value === undefined ? row.before_size : sizeOf(row.value));
       for (const name of groupsOf(row)) {
         const total = (this.#totals[name] ??= { keys: 0, bytes: 0 });
-        [total.keys, total.bytes, counts[name]] = [total.keys + 1, total.bytes + size, (counts[name] ?? 0) + 1];
+        [total.keys, total.bytes, counts[name]] = [
+          total.keys + 1,
+          total.bytes + size,
+          (counts[name] ?? 0) + 1,
+        ];
       }
     }
     const [first, last] = [rows[0], rows.at(-1)].map((row) => row.source ?? row.key);
@@ -69,7 +84,12 @@ export class Plan {
   totals() {
     const group = ([name, title]) => {
       const { keys, bytes } = this.#totals[name];
-      return h("div", { class: `group bar ${name}` }, h("h3", { class: "gap" }, title), texts.amount(keys, bytes));
+      return h(
+        "div",
+        { class: `group bar ${name}` },
+        h("h3", { class: "gap" }, title),
+        texts.amount(keys, bytes),
+      );
     };
     return this.#groups().map(group);
   }
@@ -101,7 +121,7 @@ export class Plan {
     const page = { start, count: shown.length, size: PAGE_ROWS, total };
     redraw(
       this.#list,
-      table(texts.pages.keys, texts.columns, h("tbody", {}, shown.map(drawRow))),
+      table(texts.pages.keys, [...texts.columns, actionsTitle()], h("tbody", {}, shown.map(drawRow))),
       pager(texts.pages.keys, page, (to) => this.#showPage(group, to)),
     );
   }
@@ -129,14 +149,15 @@ function drawRow(row) {
     line.after(details);
     fill(details.firstChild, await comparison(row).catch((error) => errorBox(failure(error))));
   };
-  const details = h("tr", {}, h("td", { colspan: 4 }, texts.loading));
+  const details = h("tr", {}, h("td", { colspan: 5 }, texts.loading));
   const line = h(
     "tr",
     {},
     h("td", { class: "code" }, source && `${showShortKey(source)} → `, showShortKey(key)),
     cell(before, before_size),
     value === undefined ? cell() : cell(atob(value.slice(0, PREVIEW_CHARACTERS)), sizeOf(value)),
-    h("td", {}, button(texts.rowKinds[kind], compare, { "aria-pressed": "false", title: texts.compare })),
+    h("td", {}, texts.rowKinds[kind]),
+    h("td", {}, button(texts.compare, compare, { "aria-pressed": "false" })),
   );
   return line;
 }

@@ -68,7 +68,7 @@ export const texts = {
   columns: ["Key", "Before", "After", "Change"],
   noKey: "no key",
   emptyValue: "empty",
-  compare: "Compare the whole values",
+  compare: "Compare",
   hasChanged: "This key has changed since the preview.",
   restoresExpired: "Also restore keys whose lease has ended, never to expire",
   aboutRevert: (revision) =>
@@ -99,7 +99,8 @@ export const texts = {
     cut: "The export has ended early, and no file was saved. A compaction can cause that. Try again.",
     file: "Choose the file. If it has changed since you chose it, choose it again.",
     invalid: "This change is not possible.",
-    uncertain: "There was no confirmation. Continue finds out which keys are written, and writes no key twice.",
+    uncertain:
+      "There was no confirmation. Continue finds out which keys are written, and writes no key twice.",
     login: "You are no longer logged in. Close this, and log in again.",
   },
 

@@ -25,7 +25,7 @@ def test_one_action_restores_a_deletion_in_parts(page: Page, console: Console, c
     press(page, "Select")
     box(page, "b/").check()
     press(page, "Delete…", "Next")
-    expect(page.locator("dialog tbody tr").first).to_have_text(f"{keys[50]}vno keyDelete")
+    expect(page.locator("dialog tbody tr").first).to_have_text(f"{keys[50]}vno keyDeleteCompare")
     expect(page.locator("dialog")).to_contain_text("This takes 2 transactions")
     press(page, "Delete 12,000 keys", "Close")
     open_page(page, "Deleted keys")
@@ -34,6 +34,7 @@ def test_one_action_restores_a_deletion_in_parts(page: Page, console: Console, c
     check_layouts(page)
     press(page, "Restore 12,000 keys", "Close")
     assert store(client) == before
+    expect(page.get_by_text("Exists again")).to_have_count(100)  # the list was read again
     client.compact(client.put("c", "").revision)
     page.get_by_role("button", name="Restore the whole deletion…").first.click()
     expect(page.locator("dialog")).to_contain_text("A compaction has removed")
@@ -51,11 +52,12 @@ def test_an_import_is_undone_at_once_or_later(
     press(page, "Import…")
     page.get_by_label("File from").set_input_files(file)
     box(page, "Overwrite keys that exist").check()
-    press(page, "Preview", "Overwrite")
+    press(page, "Preview")
+    page.get_by_role("row", name="long").get_by_role("button", name="Compare").click()
     expect(page.locator("dialog :is(del, ins)")).to_have_text(["old", "new"])
     check_layouts(page)
     page.get_by_label("List").select_option("restore")
-    expect(page.locator("dialog tbody tr")).to_have_text(["newno keyemptyCreate"])
+    expect(page.locator("dialog tbody tr")).to_have_text(["newno keyemptyCreateCompare"])
     press(page, "Import 2 keys", "Undo…")
     revision = client.put("other", "").revision
     press(page, "Revert 2 keys")
