@@ -44,6 +44,7 @@ _STATUSES: Final = {
     "needs_kvorum": 501,
     "no_v2": 501,
     "refused": 502,  # any other error of a member
+    "no_quorum": 503,
     "unavailable": 503,
     "uncertain": 503,  # a write may have happened
 }

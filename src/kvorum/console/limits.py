@@ -38,6 +38,10 @@ FAULT_BYTES: Final = 16 * 1024
 # --- members ------------------------------------------------------------------------------------------------
 RESPONSE_BYTES: Final = 64 * 1024 * 1024
 """The largest answer of a member. LONG_KEYS_PER_READ keys of 1.5 MiB fit."""
+ELECTION_SECONDS: Final = 5.0
+"""Time without a leader after which the quorum counts as lost. By default, two split votes take up to 4 s."""
+LEADER_KEPT_SECONDS: Final = 2.0
+"""How long a leader is assumed once it was seen, so that many pages cause no more checks than one."""
 
 # --- keys ---------------------------------------------------------------------------------------------------
 FEW_BRANCHES: Final = 4

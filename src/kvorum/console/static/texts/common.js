@@ -84,6 +84,10 @@ export const texts = {
   consoleCommand: (endpoint) =>
     `kvorum console --endpoints ${endpoint} --cacert ca.crt --cert client.crt --key client.key`,
   whyLogIn: "Authentication is enabled. Log in as a user of the cluster, as with etcdctl.",
+  noQuorumTitle: "No quorum.",
+  whyNoQuorum:
+    "The members that the console uses have been without a leader for longer than an election takes, so writes, current reads and logins fail.",
+  quorumSteps: "The overview has the next steps.",
   user: "User",
   password: "Password",
 
@@ -121,6 +125,9 @@ export const texts = {
     stopped: "Not live",
     paused: "Paused",
   },
+  updatedAgo: (seconds) => `Updated ${duration(seconds)} ago`,
+  /** The state of a member that does not respond, on all pages. It may be dead, or only cut off. */
+  unreachable: "Unreachable",
   silent: "the console does not respond",
 
   // Drafts
@@ -150,6 +157,7 @@ export const texts = {
     long_history: "The history of this prefix is too large to read. Try a longer prefix.",
     needs_kvorum: "Only a member of Kvorum can show this. etcd does not offer the data.",
     offline: "The console does not respond. Check that the member, or kvorum console, is still running.",
+    no_quorum: "A login needs a quorum, so the password was not checked. Start the members that are down.",
     no_v2: "Start the members with --enable-v2. Kvorum, etcd 3.4 and etcd 3.5 have this API.",
     origin: "The console accepts calls only from its own pages. A proxy must pass on the Host header.",
     outdated: "This call has changed nothing, because the preview is out of date. Close it, and check again.",

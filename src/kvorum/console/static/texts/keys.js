@@ -14,6 +14,8 @@ export const texts = {
   noKeysBelowPrefix: "No key begins with this prefix.",
   noKeysThen: "There were no such keys at this revision.",
   storedBytes: (current, history) => `Keys and values: ${current}${history ? `. History: ${history}` : ""}`,
+  sizesUpdatedAgo: (seconds) => `Sizes updated ${values.duration(seconds)} ago`,
+  showFirst: "Go to the first rows",
   showEarlier: "Show earlier rows",
   import: "Import…",
   showPast: "As of…",

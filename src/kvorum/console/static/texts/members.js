@@ -35,7 +35,7 @@ export const texts = {
     good: "Healthy",
     bad: "Unhealthy",
     warning: "Broken link",
-    silent: "No status",
+    silent: common.unreachable,
     unknown: "Health unknown",
     unreachable: "Running, but unreachable",
   },
