@@ -8,6 +8,7 @@ from kvorum.client.address import parse_endpoints
 from kvorum.client.environment import Arguments
 from kvorum.console.calls import Answer, CallArguments
 from kvorum.console.logins import Logins, UserClient
+from kvorum.console.quorum import QuorumCheck
 from kvorum.diagnosis.members import ask_endpoints, sort_endpoints
 from kvorum.diagnosis.shell import Shell, tls_flags, with_variable
 
@@ -65,6 +66,7 @@ class ShownCluster:
         self.endpoints: Final = parse_endpoints(arguments["endpoints"])
         self.tls: Final = arguments.get("tls")
         self.logins: Final = Logins(arguments)
+        self.quorum: Final = QuorumCheck(self.endpoints, self.tls)
         self.surveys: Final[dict[object, KeptResponse]] = {}
         """The last results of ``pages/space.py``, by question and the ranges that their user may read."""
         self._verified: Sequence[str] = ()

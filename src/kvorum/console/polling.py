@@ -3,7 +3,8 @@
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from typing import Final, Generic, TypeVar, final
+from math import inf
+from typing import Any, Final, Generic, TypeVar, final
 
 from kvorum.console import limits
 from kvorum.console.calls import Answer
@@ -40,8 +41,8 @@ class PacedReads(Generic[_Subject, _Result]):
 
     def __init__(self, read: Callable[[_Subject], Awaitable[tuple[_Result, float]]]) -> None:
         self._read: Final = read
-        self._kept: dict[_Subject, tuple[_Result, float]] = {}
-        """Results, each with the time of its end."""
+        self._kept: dict[_Subject, tuple[_Result, float, float]] = {}
+        """Results, each with the times of its end and of its read."""
 
     async def get(self, subject: _Subject) -> _Result:
         """Return the kept result for a subject, or read it."""
@@ -51,5 +52,13 @@ class PacedReads(Generic[_Subject, _Result]):
         if seconds > limits.POLL_SECONDS:
             now = time.monotonic()
             self._kept = {other: kept for other, kept in self._kept.items() if now < kept[1]}
-            self._kept[subject] = result, now + seconds
+            self._kept[subject] = result, now + seconds, now
         return result
+
+
+def age_seconds(*all_reads: PacedReads[Any, Any]) -> int:
+    """Return the age of the oldest result that is still used, or 0 if it counts as current."""
+    now = time.monotonic()
+    kept = (one for reads in all_reads for one in reads._kept.values())
+    age = max((now - read_at for _, end, read_at in kept if now < end < inf), default=0)
+    return round(age) if age >= limits.QUIET_SECONDS else 0

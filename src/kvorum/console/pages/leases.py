@@ -16,7 +16,7 @@ from kvorum.client import AsyncClient, EtcdError, PermissionDeniedError
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError, before_write
 from kvorum.console.clusters import PageCall
-from kvorum.console.polling import PacedReads, changed_fields, read_each
+from kvorum.console.polling import PacedReads, age_seconds, changed_fields, read_each
 from kvorum.errors import RESOURCE_EXHAUSTED
 from kvorum.proto import rpc_pb2 as pb
 
@@ -48,6 +48,7 @@ def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
             "part": {"start": start, "count": len(shown), "size": limits.LEASES, "total": len(ids)},
             "leases": [lease for lease in leases if lease["id"] in times],
             "times": times,
+            "age_seconds": age_seconds(all_ids, summaries),
         }
 
     return changed_fields(poll)

@@ -18,7 +18,7 @@ from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.pages.leases import read_keys, read_times, shortened
-from kvorum.console.polling import PacedReads, changed_fields, read_each
+from kvorum.console.polling import PacedReads, age_seconds, changed_fields, read_each
 from kvorum.diagnosis.scan import scan
 
 
@@ -116,6 +116,7 @@ def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
             "others": names[limits.QUEUES :],
             "search": search.progress,
             "times": await read_times(call.client, list(leases)),
+            "age_seconds": age_seconds(reads),
         }
 
     return changed_fields(poll)

@@ -5,6 +5,7 @@ import { certificateAdvice, setProgram } from "./lib/command.js";
 import { button, emptyState, errorBox, field, fill, h } from "./lib/dom.js";
 import { discardDrafts, mayDiscard } from "./lib/drafts.js";
 import { currentRoute } from "./lib/router.js";
+import { followQuorum } from "./quorum.js";
 import { drawSidebar, pageOf } from "./sidebar.js";
 import { texts } from "./texts/common.js";
 import "./values/value-input.js"; // it guards the fields of one line on all pages
@@ -19,11 +20,15 @@ let certificateEndpoint;
 let about = null;
 /** The user of the open edits. They stay if that user logs in again, or if they needed no login. */
 let lastUser = "";
+let following = new AbortController();
 
 async function start() {
   try {
     await takeAccessKey();
     ({ clusters, certificate_endpoint: certificateEndpoint } = await call("clusters"));
+    following.abort();
+    following = new AbortController();
+    followQuorum(document.querySelector("#quorum"), following.signal);
     about = await call("about");
     setProgram(about.kvorumctl);
     if (lastUser && about.user !== lastUser) discardDrafts();

@@ -96,7 +96,7 @@ def test_the_members_show_a_new_leader(page: Page, tmp_path: Path) -> None:
                 f"The leader is {cluster.wait_leader().name}"
             )
             expect(page.get_by_text("2 of 3 members respond")).to_be_visible()
-            expect(page.get_by_role("listitem").filter(has_text="No status")).to_contain_text(
+            expect(page.get_by_role("listitem").filter(has_text="Unreachable")).to_contain_text(
                 "connection refused"
             )
 

@@ -97,7 +97,7 @@ def test_members_that_are_paused_or_killed_are_not_blamed_on_the_network(page: P
         first, second = (one for one in cluster.members if one is not leader)
         cluster.pause(first)
         expect(page.locator(".columns")).to_contain_text("The next failure of a voter may stop all writes.")
-        expect(pages.card(first)).to_have_text(["No status"])
+        expect(pages.card(first)).to_have_text(["Unreachable"])
         expect(pages.members.locator(".page-heading")).to_contain_text("The next failure of a voter")
         expect(pages.raft.locator(".stage")).to_contain_text("2 of 3 voters respond. The quorum is 2.")
 

@@ -1,5 +1,6 @@
 // The newest lines of the members' audit logs. The route has the question (audit.py).
 
+import { DataAge } from "../lib/age.js";
 import { call, failure } from "../lib/api.js";
 import { fromText, parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import {
@@ -28,6 +29,7 @@ export default class AuditPage extends Component {
   #prefix = codeInput({ placeholder: texts.allKeys });
   #deletions = h("input", { type: "checkbox" });
   #results = h("div");
+  #age = new DataAge();
 
   start() {
     const changes = () => ({
@@ -38,7 +40,7 @@ export default class AuditPage extends Component {
     this.className = "page";
     fill(
       this,
-      pageHeading(texts.pages.audit, texts.aboutAudit),
+      pageHeading(texts.pages.audit, texts.aboutAudit, this.#age),
       queryForm(texts.search, changes, ...controls),
       this.#results,
     );
@@ -49,6 +51,7 @@ export default class AuditPage extends Component {
     this.#deletions.checked = only === "deletions";
     const content = h("div", { class: "stack" }, hint(texts.loading)); // a late answer fills a removed one
     fill(this.#results, content);
+    this.#age.show(null);
     try {
       const question = {
         key: prefix,
@@ -58,6 +61,7 @@ export default class AuditPage extends Component {
       };
       const { lines, members } = await call("audit", question, this.signal);
       fill(content, listOf(lines, members), problemsOf(members));
+      if (content.isConnected) this.#age.show();
     } catch (error) {
       if (failure(error)) fill(content, refusal(error));
     }
@@ -95,7 +99,7 @@ function row(line) {
   return h(
     "tr",
     {},
-    h("td", {}, texts.moment(line.time)),
+    h("td", { class: "moment" }, texts.moment(line.time)),
     line.address ? codeCell(caller, h("br"), shown(line.address)) : h("td", {}, texts.itself),
     h("td", {}, shown(line.call)),
     codeCell(subjects.filter(Boolean).map((text) => h("div", {}, text))),

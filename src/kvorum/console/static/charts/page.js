@@ -1,7 +1,7 @@
 // The page of charts. All charts have the same time span and the same cursor.
 
 import { showShortKey } from "../lib/bytes.js";
-import { Component, checkbox, errorBox, fill, h, pageHeading, redraw, toggle } from "../lib/dom.js";
+import { Component, checkbox, errorBox, fill, h, pageHeading, prose, redraw, toggle } from "../lib/dom.js";
 import { LiveStatus, follow } from "../lib/live.js";
 import { currentRoute, navigate } from "../lib/router.js";
 import { texts } from "../texts/charts.js";
@@ -135,8 +135,8 @@ function notes(members) {
   return [
     unrecorded.length > 0 && h("p", { class: "hint" }, badge, " ", texts.notRecorded(unrecorded)),
     unmeasured.length > 0 && h("p", { class: "hint" }, texts.noLatency(unmeasured)),
-    ...members.map(
-      ({ name, problem }) => problem !== "" && h("p", { class: "notice" }, texts.problem(name, problem)),
-    ),
+    ...members
+      .filter(({ problem }) => problem)
+      .map(({ name, problem }) => h("p", { class: "notice" }, prose(texts.problem(name, problem)))),
   ];
 }

@@ -13,7 +13,7 @@ export default class ClientsPage extends Component {
     const draw = ({ rows, row_count: count, console_requests: own, problems }) =>
       fill(
         content,
-        loadTable(rows),
+        loadTable(rows, problems),
         count > rows.length && hint(texts.andMore(count - rows.length)),
         own > 0 && hint(texts.withoutConsoles(texts.rate(own))),
         problemsOf(problems),

@@ -31,6 +31,9 @@ export class Branch {
   #wanted = ROWS;
   /** The last one is the first key of the part. The others lead back to the beginning. */
   #starts = [""];
+  /** The start of a part that was chosen for the selected key. The rows before it are not known. */
+  #jumpedTo = null;
+  #currentAt = Date.now();
   #listedAt = 0;
   #listingMs = 0;
   /** The revision of the last listing, or -1 before the first one. */
@@ -51,6 +54,11 @@ export class Branch {
     {},
     button(texts.showEarlier, () => this.#showEarlier(), { class: "row more", tabindex: -1 }),
   );
+  #first = h(
+    "li",
+    {},
+    button(texts.showFirst, () => this.#showFrom(""), { class: "row more manual", tabindex: -1 }),
+  );
   list = h("ul", {}, h("li", { class: "loading" }, texts.loading));
   /** Whether the branch needs another listing. */
   isStale = false;
@@ -67,6 +75,16 @@ export class Branch {
 
   get needsLoad() {
     return !this.#loading && (this.isStale || this.#revision < this.staleBefore);
+  }
+
+  /** The last time at which the rows were seen to be current. */
+  get currentAt() {
+    if (!this.isBehind && !this.isStale && !this.#loading) this.#currentAt = Date.now();
+    return this.#currentAt;
+  }
+
+  get sizesCurrentAt() {
+    return this.#sizes.currentAt;
   }
 
   get hasRows() {
@@ -97,18 +115,23 @@ export class Branch {
     for (const { branch } of [...this.#rows.values()]) if (branch) yield* branch.openBranches();
   }
 
-  /** List the rows, or with `appends` only further ones. This ends an earlier listing. Throws as `call` does. */
+  /**
+   * List the rows, or with `appends` only further ones. This ends an earlier listing. Returns whether it was
+   * the first listing of this part. Throws as `call` does.
+   */
   async load(signal, appends) {
-    const began = performance.now();
+    const [began, now] = [performance.now(), Date.now()];
     this.#loading?.abort();
     const loading = (this.#loading = new AbortController());
     const stop = AbortSignal.any([signal, loading.signal]);
     this.#waiting = [];
     if (!appends) [this.isStale, this.isBehind, this.staleBefore] = [false, false, 0];
+    let isFirst;
     try {
-      await this.#list(stop, appends);
+      isFirst = await this.#list(stop, appends);
       this.#waiting.splice(0).forEach((change) => this.#count(change));
       this.#sizes.isStale = true;
+      if (!appends) this.#currentAt = now;
     } catch (error) {
       if (!stop.aborted) {
         this.isStale = true;
@@ -120,6 +143,9 @@ export class Branch {
       this.#listedAt = performance.now();
       this.#listingMs = this.#listedAt - began;
     }
+    const isNew = this.#jumpedTo === null;
+    if (isFirst) this.showSelection(isNew && this.#rows.size === 1, isNew);
+    return isFirst;
   }
 
   /** Show the bytes of the rows, if they may have changed. `isUrgent` does not wait for the end of a rest. */
@@ -149,7 +175,14 @@ export class Branch {
     [this.#revision, this.#wanted] = [revision, Math.min(this.#wanted, MAX_ROWS)];
     this.#draw(rows, start);
     for (const { key, has_one_child } of rows) if (has_one_child) this.#tree.reopens.add(key);
-    if (isFirst) this.showSelection(rows.length === 1);
+    return isFirst;
+  }
+
+  /** Replace the rows by those from a key on. */
+  #showFrom(start) {
+    [this.#starts, this.#jumpedTo, this.#wanted] = [start ? ["", start] : [""], start, ROWS];
+    this.#revision = -1;
+    this.#tree.load(this);
   }
 
   #showMore() {
@@ -173,8 +206,9 @@ export class Branch {
     };
     [this.#rows, this.#next] = [new Map(found.map(rowOf)), next];
     const items = [...this.#rows.values()].map(({ item }) => item);
+    const back = this.#starts.at(-1) === this.#jumpedTo ? this.#first : this.#earlier;
     this.#tree.keepPosition(() =>
-      fill(this.list, this.#starts.length > 1 && this.#earlier, items, next !== null && this.#more),
+      fill(this.list, this.#starts.length > 1 && back, items, next !== null && this.#more),
     );
     this.#tree.keepTabStop();
   }
@@ -218,9 +252,15 @@ export class Branch {
     if (row.branch) this.#tree.load(row.branch);
   }
 
-  /** Mark the selected key, and open the branch that has it. `opensAll` opens each branch. */
-  showSelection(opensAll = false) {
+  /**
+   * Mark the selected key, and open the branch that has it. `opensAll` opens each branch. With `mayJump`, a
+   * wide branch moves its part to that key.
+   */
+  showSelection(opensAll = false, mayJump = true) {
     const { selected, reopens } = this.#tree;
+    const wanted = this.#rowKey(selected);
+    const isOutside = wanted < this.#starts.at(-1) || (this.#next !== null && wanted >= this.#next);
+    if (mayJump && selected && selected.startsWith(this.prefix) && isOutside) return this.#showFrom(wanted);
     for (const [key, row] of this.#rows) {
       const opens =
         (reopens.delete(key) || opensAll || selected.startsWith(key)) && this.#depth < SELF_OPENING_DEPTH;

@@ -2,6 +2,7 @@
 
 import { bulkWrites } from "../bulk/dialog.js";
 import { Selection } from "../bulk/selection.js";
+import { DataAge } from "../lib/age.js";
 import { call, failure, offerLogin } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { command } from "../lib/command.js";
@@ -16,6 +17,8 @@ import { isCrowded, Measurement, showSize, surveyCrowded } from "./sizes.js";
 const AHEAD = "800px 0px";
 /** How often the tree looks for sizes that may have changed. */
 const SIZES_MS = 2000;
+/** The delay from which the tree shows the age of its rows or sizes. */
+const BEHIND_MS = 5000;
 
 export class KeyTree extends Component {
   #root;
@@ -30,6 +33,13 @@ export class KeyTree extends Component {
   #survey = new Measurement();
   /** The sizes of the branches with very many keys, by prefix. */
   #crowded = new Map();
+  /** Whether the tree scrolls to the selected key. That ends when the user takes over. */
+  #reveals = false;
+  #revealed = null;
+  #rowsAge = new DataAge();
+  #sizesAge = new DataAge(texts.sizesUpdatedAgo);
+  /** The ages of what is behind the store. */
+  ages = [this.#rowsAge, this.#sizesAge];
   /** The key that the page shows. */
   selected = "";
   /** The prefixes of branches that open when they first appear. */
@@ -60,7 +70,15 @@ export class KeyTree extends Component {
     this.signal.addEventListener("abort", () => this.#ends.disconnect());
     // A large change makes the stream pause, but its author expects to see the result.
     bulkWrites.addEventListener("end", () => this.refreshBefore(0, false), { signal: this.signal });
-    const timer = setInterval(() => document.hidden || this.#measure(), SIZES_MS);
+    for (const name of ["pointerdown", "wheel", "keydown"]) {
+      const options = { signal: this.signal, passive: true };
+      this.parentElement.addEventListener(name, () => (this.#reveals = false), options);
+    }
+    const timer = setInterval(() => {
+      if (document.hidden || this.revision) return;
+      this.#showAges();
+      this.#measure();
+    }, SIZES_MS);
     this.signal.addEventListener("abort", () => clearInterval(timer));
     this.load(this.#root);
   }
@@ -69,11 +87,32 @@ export class KeyTree extends Component {
     return new Set([...this.reopens, ...Array.from(this.#root.openBranches(), ({ prefix }) => prefix)]);
   }
 
-  /** Mark a key, and open the branches above it. */
+  /** Mark a key, open the branches above it, and scroll to it. */
   select(key) {
     if (key === this.selected) return;
     this.selected = key;
     for (const branch of this.#root.openBranches()) branch.showSelection();
+    [this.#reveals, this.#revealed] = [true, null];
+    this.#reveal();
+  }
+
+  #reveal() {
+    if (!this.#reveals) return;
+    this.#revealed = this.querySelector('.row[aria-current="true"]');
+    if (!this.#revealed) return;
+    const [row, pane] = [this.#revealed, this.parentElement].map((one) => one.getBoundingClientRect());
+    if (row.top < pane.top || row.bottom > pane.bottom)
+      this.parentElement.scrollTop += row.top - pane.top - pane.height / 2;
+    this.keepTabStop(this.#revealed);
+  }
+
+  #showAges() {
+    const branches = [...this.#root.openBranches()].filter(({ hasRows }) => hasRows);
+    const show = (age, time) => age.show(Date.now() - time > BEHIND_MS ? time : null);
+    const [rows, sizes] = ["currentAt", "sizesCurrentAt"].map((name) => branches.map((one) => one[name]));
+    if (this.#root.rows().some(isCrowded)) sizes.push(this.#survey.currentAt);
+    show(this.#rowsAge, Math.min(...rows));
+    show(this.#sizesAge, Math.min(...sizes));
   }
 
   /** Show changes from the stream. */
@@ -117,10 +156,10 @@ export class KeyTree extends Component {
     const show = () => crowded().forEach((row) => showSize(row, this.#crowded.get(row.key)));
     const survey = async (signal) => {
       const fields = { prefix: this.#root.prefix, separator: this.separator };
-      const [sizes, isOld] = await surveyCrowded(fields, signal);
+      const [sizes, age] = await surveyCrowded(fields, signal);
       this.#crowded = sizes;
-      this.#survey.isStale ||= isOld;
       show();
+      return age;
     };
     show();
     if (crowded().length > 0) this.#survey.run(survey, this.signal, 1);
@@ -130,10 +169,11 @@ export class KeyTree extends Component {
   async load(branch, appends = false) {
     try {
       const isUrgent = !branch.needsLoad || !branch.hasRows; // otherwise only the store has changed
-      await branch.load(this.signal, appends);
+      const isFirst = await branch.load(this.signal, appends);
+      if (isFirst || !this.#revealed) this.#reveal();
       this.#measure(isUrgent ? branch : null);
       this.#ends.disconnect();
-      for (const end of this.querySelectorAll(".more")) this.#ends.observe(end);
+      for (const end of this.querySelectorAll(".more:not(.manual)")) this.#ends.observe(end);
       fill(this.#problem, this.#root.isEmpty && this.#emptyState());
       if (branch.needsLoad) this.refresh();
     } catch (error) {

@@ -24,6 +24,7 @@ export default class KeysPage extends Component {
   #banner = new PastBanner();
   #tools = h("div", { class: "bar tools" });
   #selection = h("div");
+  #ages = h("div", { class: "bar ages" });
   #status = new LiveStatus();
   #prefix = this.#routeInput("prefix", { type: "search", placeholder: texts.allKeys });
   #separator = this.#routeInput("separator", { size: 2 });
@@ -44,6 +45,7 @@ export default class KeysPage extends Component {
       this.#tools,
       this.#treePane,
       this.#selection,
+      this.#ages,
       this.#status,
     ];
     fill(
@@ -117,6 +119,8 @@ export default class KeysPage extends Component {
       h("span", { class: "gap" }),
       button(texts.showPast, () => chooseRevision(this.#route), { class: "quiet" }),
     );
+    fill(this.#ages, this.#tree.ages);
+    this.#status.updatedAt = null;
     this.#status.hidden = Boolean(revision);
     if (revision) return;
     follow(

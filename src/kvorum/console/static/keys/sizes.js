@@ -14,16 +14,29 @@ const LONGEST_REST_MS = 300_000;
 export class Measurement {
   #running = null;
   #restsUntil = 0;
+  #currentAt = Date.now();
   isStale = true;
 
-  /** Begin `work(signal)` if it is due. `isUrgent` replaces a running one. `shares` lengthens the rest. */
+  /** The last time at which the sizes were seen to be current. */
+  get currentAt() {
+    if (!this.isStale && !this.#running) this.#currentAt = Date.now();
+    return this.#currentAt;
+  }
+
+  /**
+   * Begin `work(signal)` if it is due. It may return the seconds for which its result was kept.
+   * `isUrgent` replaces a running one. `shares` lengthens the rest.
+   */
   async run(work, signal, shares, isUrgent = false) {
     if (!isUrgent && (!this.isStale || this.#running || performance.now() < this.#restsUntil)) return;
     this.stop();
     const [running, began] = [(this.#running = new AbortController()), performance.now()];
     this.isStale = false;
     try {
-      await work(AbortSignal.any([signal, running.signal]));
+      const now = Date.now();
+      const age = (await work(AbortSignal.any([signal, running.signal]))) ?? 0;
+      this.#currentAt = now - 1000 * age;
+      this.isStale ||= age > 0;
     } catch (error) {
       if (failure(error)) this.isStale = true; // the listing shows the reason
     } finally {
@@ -55,11 +68,11 @@ export async function measureRows(rows, { prefix, separator }, signal) {
   }
 }
 
-/** Return the sizes of the crowded branches by key, and whether they come from an earlier survey. */
+/** Return the sizes of the crowded branches by key, and the age of their survey in seconds. */
 export async function surveyCrowded(fields, signal) {
   let last;
   for await (const message of stream("space", fields, signal)) last = message;
-  return [new Map(last.crowded.map((size) => [size.key, size])), last.age_seconds > 0];
+  return [new Map(last.crowded.map((size) => [size.key, size])), last.age_seconds];
 }
 
 export function showSize(row, size) {

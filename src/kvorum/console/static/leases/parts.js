@@ -1,5 +1,6 @@
 // What the pages of leases and of locks share.
 
+import { DataAge } from "../lib/age.js";
 import { showShortKey } from "../lib/bytes.js";
 import { Component, errorBox, fill, h, redraw } from "../lib/dom.js";
 import { follow } from "../lib/live.js";
@@ -10,6 +11,7 @@ import { texts } from "../texts/leases.js";
 export class TimedView extends Component {
   #source;
   #state = {};
+  #age = new DataAge(texts.partsUpdatedAgo);
 
   /** `source` has the `name` and `fields` of the call, a `status`, `draw`, and the advice `whyDenied`. */
   constructor(source) {
@@ -20,6 +22,7 @@ export class TimedView extends Component {
   start() {
     const { name, fields, status, whyDenied } = this.#source;
     const fail = (error) => fill(this, errorBox(error, error.kind === "denied" && h("p", {}, whyDenied)));
+    status.updatedAt = null;
     fill(this, h("p", { class: "loading" }, texts.loading));
     follow(
       name,
@@ -32,8 +35,10 @@ export class TimedView extends Component {
   }
 
   #receive(changes) {
-    const { times } = Object.assign(this.#state, changes);
-    if (Object.keys(changes).some((name) => name !== "times")) redraw(this, this.#source.draw(this.#state));
+    const { times, age_seconds: age } = Object.assign(this.#state, changes);
+    if (Object.keys(changes).some((name) => !["times", "age_seconds"].includes(name)))
+      redraw(this, this.#age, this.#source.draw(this.#state));
+    this.#age.show(age ? Date.now() - 1000 * age : null);
     for (const element of this.querySelectorAll(".countdown"))
       showTime(element, times[element.dataset.lease]);
   }

@@ -154,6 +154,22 @@ export function saveFile(content, fileName) {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
+/** The socket through which a member's console calls that member (member/serving/console.py). */
+const PRIVATE_SOCKET = /(?:unix:\/\/)?\/[^\s(]*\/kvorum-\w{8}\/member\b/g;
+const CODE_OR_MOMENT = /`([^`]+)`|(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC)/;
+
+/**
+ * Return the nodes for sentences that were written for a terminal, such as advice and errors. What is between
+ * backticks becomes code, a date stays on one line, and the member's socket gets the page's address.
+ */
+export function prose(text) {
+  const wrappers = [String, (part) => h("code", {}, part), (part) => h("span", { class: "moment" }, part)];
+  return text
+    .replace(PRIVATE_SOCKET, () => location.host)
+    .split(CODE_OR_MOMENT)
+    .flatMap((part, at) => (part ? wrappers[at % 3](part) : []));
+}
+
 /** Return a box with the advice for an error of a call, and the error's own text. */
 export function errorBox(error, ...more) {
   const advice = h("p", {}, texts.errors[error.kind] ?? texts.errors.refused);
@@ -161,7 +177,7 @@ export function errorBox(error, ...more) {
     "div",
     { class: "notice bad", role: "alert" },
     advice,
-    h("p", { class: "detail" }, error.message),
+    h("p", { class: "detail" }, prose(error.message ?? "")),
     more,
   );
 }

@@ -1,6 +1,7 @@
 // Parts of the pages that ask a question about a prefix: the form, the progress, and the permitted prefixes.
 
 import { texts } from "../texts/common.js";
+import { DataAge } from "./age.js";
 import { call, failure, stream } from "./api.js";
 import { showShortKey } from "./bytes.js";
 import { button, codeInput, Component, errorBox, fill, h } from "./dom.js";
@@ -47,6 +48,8 @@ export class Results extends Component {
   #running = null;
   #problem = null;
   #summary = h("p", { class: "gap hint", role: "status" });
+  /** Results are as old as their first message, because a stream continues at its revision. */
+  #age = null;
   #progress = h("progress", { "aria-label": texts.progress });
   #button = button("", () => (this.#running ? this.#running.abort() : this.#run()));
   #bar = h("div", { class: "bar query-status" });
@@ -62,6 +65,7 @@ export class Results extends Component {
     this.#draw();
     try {
       for await (const message of messages) {
+        if (!this.#age) (this.#age = new DataAge()).show();
         this.receive(message);
         this.#draw();
       }
@@ -78,7 +82,7 @@ export class Results extends Component {
     this.#summary.textContent = summary ?? (this.#running ? texts.loading : "");
     this.#progress.value = share || 0;
     this.#button.textContent = this.#running ? texts.stop : this.#problem ? texts.retry : texts.continue;
-    fill(this.#bar, this.#summary, !isComplete && [this.#running && this.#progress, this.#button]);
+    fill(this.#bar, this.#summary, this.#age, !isComplete && [this.#running && this.#progress, this.#button]);
     fill(this, this.#bar, this.#problem, content);
   }
 }

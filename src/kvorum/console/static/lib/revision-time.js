@@ -2,7 +2,7 @@
 
 import { texts } from "../texts/past.js";
 import { call } from "./api.js";
-import { h } from "./dom.js";
+import { fill, h, prose } from "./dom.js";
 
 /** TIMED_REVISIONS of base/limits.py. */
 const MAX_REVISIONS = 1000;
@@ -37,5 +37,5 @@ async function ask() {
 
 function show(element, { time, earliest, latest }) {
   if (time) element.dateTime = new Date(time).toISOString();
-  if (earliest) element.textContent = time ? texts.madeAt(time) : texts.madeBetween(earliest, latest);
+  if (earliest) fill(element, prose(time ? texts.madeAt(time) : texts.madeBetween(earliest, latest)));
 }

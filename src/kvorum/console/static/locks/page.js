@@ -11,15 +11,18 @@ import { link } from "../lib/router.js";
 import { texts } from "../texts/locks.js";
 import { isSecret } from "../values/objects.js";
 import { previewOf } from "../values/preview.js";
+import { holderNames } from "./holders.js";
 
 export default class LocksPage extends Component {
   #status = new LiveStatus();
   #input = codeInput();
   #back = link({ name: "" }, { class: "button" }, texts.all);
   #content = h("div");
+  #holder;
 
   start() {
     this.className = "page";
+    this.#holder = holderNames(this.signal);
     const changes = () => ({ name: parseKey(this.#input.value) });
     const form = queryForm(texts.find, changes, field(texts.name, this.#input));
     form.append(this.#back);
@@ -28,7 +31,7 @@ export default class LocksPage extends Component {
 
   show({ name = "" }) {
     [this.#input.value, this.#back.hidden] = [showKey(name), !name];
-    const [cards, lists] = [keptElements(card), keptElements(otherNames)];
+    const [cards, lists] = [keptElements((queue) => card(queue, this.#holder)), keptElements(otherNames)];
     const draw = ({ queues, others, search: { examined, total, unit } }) => [
       ...cards(queues),
       ...lists([others]),
@@ -59,7 +62,7 @@ function otherNames(names) {
   return names.length > 0 && h("div", { class: "stack" }, h("h3", {}, texts.others), h("ul", {}, items));
 }
 
-function card({ name, count, places, hidden }) {
+function card({ name, count, places, hidden }, holder) {
   const title = h("h3", {}, nameLink(name));
   if (!places.length) {
     const reason = hidden ? texts.hiddenPlaces[hidden](count) : texts.free;
@@ -68,7 +71,7 @@ function card({ name, count, places, hidden }) {
   // Both have the same keys, but only the candidates of an election have values.
   const kind = places.some(({ value }) => value.size) ? "election" : "lock";
   const columns = [texts.place, texts.lease, texts.timeLeft, texts.since, texts.value];
-  const rows = places.map((place, at) => row(place, at, kind));
+  const rows = places.map((place, at) => row(place, at, kind, at === 0 && holder(place)));
   return h(
     "section",
     { class: "card stack" },
@@ -84,7 +87,7 @@ function card({ name, count, places, hidden }) {
   );
 }
 
-function row({ key, value, since, lease }, at, kind) {
+function row({ key, value, since, lease }, at, kind, user) {
   return h(
     "tr",
     {},
@@ -92,6 +95,7 @@ function row({ key, value, since, lease }, at, kind) {
       "td",
       {},
       h("span", { class: at ? "badge" : "badge leader" }, at ? texts.waiter(at) : texts.first[kind]),
+      user,
     ),
     h("td", {}, lease ? leaseLink(lease) : h("span", { class: "badge warning" }, texts.noLease)),
     h("td", {}, lease ? countdown(lease) : texts.never),

@@ -1,7 +1,7 @@
 // The card of one member.
 
 import { fromText, showKey } from "../lib/bytes.js";
-import { button, codeInput, copyButton, field, fill, h } from "../lib/dom.js";
+import { button, codeInput, copyButton, field, fill, h, prose } from "../lib/dom.js";
 import { keptElements } from "../lib/lists.js";
 import { texts } from "../texts/members.js";
 import * as actions from "./actions.js";
@@ -14,7 +14,7 @@ export class MemberCard extends HTMLElement {
   #bar = h("div", { class: "bar actions" });
   #headings = keptElements(heading);
   #rows = keptElements(([label, kind]) => h("div", {}, h("dt", {}, label), h("dd", { class: kind })));
-  #problems = keptElements((text) => h("p", { class: "notice" }, showText(text.trim())));
+  #problems = keptElements((text) => h("p", { class: "notice" }, prose(showText(text.trim()))));
   #flags = keptElements((peers) => startFlags(this.#member, peers));
   #buttons = keptElements((name) =>
     button(texts[name], () => this.#run(actions[name], this.#member), {

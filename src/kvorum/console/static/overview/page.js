@@ -1,6 +1,6 @@
 // The first page: the doctor's findings, the members, the space and the busiest clients (doctor.py).
 
-import { Component, copyButton, errorBox, fill, h, pageHeading, redraw } from "../lib/dom.js";
+import { Component, copyButton, errorBox, fill, h, pageHeading, prose, redraw } from "../lib/dom.js";
 import { LiveStatus, repeat } from "../lib/live.js";
 import { link } from "../lib/router.js";
 import { texts } from "../texts/diagnosis.js";
@@ -22,10 +22,12 @@ export default class OverviewPage extends Component {
 
   start() {
     this.className = "page";
+    const clientsStatus = new LiveStatus();
     const busiest = h(
       "div",
       { class: "bar" },
       h("h3", { class: "gap" }, texts.busiest),
+      clientsStatus,
       link({ page: "clients" }, {}, texts.allClients),
     );
     fill(
@@ -49,8 +51,8 @@ export default class OverviewPage extends Component {
       {},
       REFRESH_MS,
       ({ rows, problems }) =>
-        fill(this.#clients, loadTable(rows.slice(0, BUSIEST_ROWS)), problemsOf(problems)),
-      new LiveStatus(),
+        fill(this.#clients, loadTable(rows.slice(0, BUSIEST_ROWS), problems), problemsOf(problems)),
+      clientsStatus,
       this.signal,
       (error) => fill(this.#clients, refusal(error)),
     );
@@ -79,14 +81,14 @@ export default class OverviewPage extends Component {
       quota && h("progress", { value: quota.used_bytes, max: quota.bytes, "aria-label": texts.quota }),
       hint(quota ? texts.quotaUse(quota) : texts.noQuota),
     );
-    if (members.length) this.#space.begin(Math.max(...members.map(({ used_bytes: used }) => used)));
+    if (members.length) this.#space.follow(Math.max(...members.map(({ used_bytes: used }) => used)));
   }
 }
 
 customElements.define("overview-page", OverviewPage);
 
 function verified(sentences) {
-  const items = sentences.map((sentence) => h("li", {}, sentence));
+  const items = sentences.map((sentence) => h("li", {}, prose(sentence)));
   return h("section", { class: "card stack" }, h("h3", {}, texts.shown), h("ul", {}, items));
 }
 
@@ -106,7 +108,7 @@ function tolerance(report) {
 
 /** A symptom has no advice here, because only the remedy for its cause helps. */
 function symptom({ summary, evidence }) {
-  return h("li", {}, summary, h("p", { class: "evidence" }, evidence));
+  return h("li", {}, prose(summary), h("p", { class: "evidence" }, prose(evidence)));
 }
 
 function finding({ level, summary, evidence, advice, commands, symptoms = [] }) {
@@ -116,9 +118,9 @@ function finding({ level, summary, evidence, advice, commands, symptoms = [] }) 
   return h(
     "section",
     { class: isUrgent ? "notice bad" : "notice" },
-    h("h3", {}, `${texts.levels[level]}: ${summary}`),
-    h("p", {}, evidence),
-    h("p", {}, advice),
+    h("h3", {}, prose(`${texts.levels[level]}: ${summary}`)),
+    h("p", {}, prose(evidence)),
+    h("p", {}, prose(advice)),
     commands.map(command),
     symptoms.length > 0 && [h("h4", {}, texts.symptoms), h("ul", {}, symptoms.map(symptom))],
   );
@@ -128,7 +130,7 @@ function member({ name, role, state }, report) {
   const needsAction = state === "up" && urgent(report).some(({ member }) => member === name);
   // The report calls each other voter a follower, also one that is cut off or has no leader.
   const isInDoubt = state === "up" && role === "follower" && (needsAction || !report.leader);
-  const absence = [state === "down" ? "silent" : "unknown", texts.memberStates[state]];
+  const absence = [state === "unreachable" ? "unknown" : "silent", texts.memberStates[state]];
   const [kind, text] = state === "up" ? [role, texts.roles[role]] : absence;
   return h(
     "div",

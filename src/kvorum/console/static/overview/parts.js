@@ -1,7 +1,7 @@
 // What the overview shares with the pages of clients, slow requests and the audit log.
 
 import { showShortKey } from "../lib/bytes.js";
-import { errorBox, h, table } from "../lib/dom.js";
+import { errorBox, h, prose, table } from "../lib/dom.js";
 import { texts } from "../texts/diagnosis.js";
 
 export const REFRESH_MS = 3000;
@@ -18,7 +18,7 @@ export function refusal(error) {
 }
 
 export function hint(text) {
-  return h("p", { class: "hint" }, text);
+  return h("p", { class: "hint" }, prose(text));
 }
 
 /** Return a line for each member with a `problem`. */
@@ -32,9 +32,9 @@ export const numberTitle = (title) => h("th", { class: "number" }, title);
 export const numberCell = (text) => h("td", { class: "number" }, text);
 export const codeCell = (...content) => h("td", { class: "code" }, ...content);
 
-/** Return the table of the rows of the call `top`. */
-export function loadTable(rows) {
-  if (!rows.length) return hint(texts.noClients);
+/** Return the table of the rows of the call `top`. Members with `problems` may have further clients. */
+export function loadTable(rows, problems) {
+  if (!rows.length) return !problems.length && hint(texts.noClients);
   const line = (row) =>
     h(
       "tr",

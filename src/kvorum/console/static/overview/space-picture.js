@@ -1,5 +1,6 @@
 // Bars of the space that each prefix takes, and the keys that take most (space.py).
 
+import { DataAge } from "../lib/age.js";
 import { failure, stream } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { button, Component, errorBox, fill, h } from "../lib/dom.js";
@@ -9,40 +10,56 @@ import { hint } from "./parts.js";
 
 /** A larger store is measured only on request. With etcd, that reads all its values. */
 const UNASKED_BYTES = 256 * 1024 * 1024;
+/** Up to this size, a store is measured again when its size has changed, but only after this pause. */
+const [FOLLOWED_BYTES, PAUSE_MS] = [16 * 1024 * 1024, 15_000];
 const SHOWN_PREFIXES = 12;
 const SHOWN_KEYS = 3;
 
 export class SpacePicture extends Component {
   #button = button(texts.measure, () => this.#measure(true), { class: "quiet" });
   #content = h("div", { class: "stack" }, hint(texts.loading));
-  #hasBegun = false;
+  #problem = h("div");
+  #age = new DataAge();
+  /** The size of the store, and the time, at the last measurement that began by itself. */
+  #last = null;
 
   start() {
     this.className = "card stack";
     fill(
       this,
-      h("div", { class: "bar" }, h("h3", { class: "gap" }, texts.space), this.#button),
+      h("div", { class: "bar" }, h("h3", { class: "gap" }, texts.space), this.#age, this.#button),
+      this.#problem,
       this.#content,
     );
   }
 
-  /** Measure a store of this size once, unless it is large. */
-  begin(usedBytes) {
-    if (this.#hasBegun) return;
-    this.#hasBegun = true;
+  /** Measure a store of this size if that is due. */
+  follow(usedBytes) {
+    const last = this.#last;
+    const hasChanged = usedBytes !== last?.usedBytes || this.#problem.hasChildNodes();
+    const isDue = !last || (hasChanged && usedBytes <= FOLLOWED_BYTES && Date.now() > last.time + PAUSE_MS);
+    if (!isDue || this.#button.disabled) return;
+    this.#last = { usedBytes, time: Date.now() };
     if (usedBytes <= UNASKED_BYTES) this.#measure(false);
-    else fill(this.#content, hint(texts.largeStore));
+    else if (this.#age.hidden) fill(this.#content, hint(texts.largeStore));
   }
 
+  /** The former picture stays, with its age, until there is a new one. */
   async #measure(fresh) {
-    this.#hasBegun = this.#button.disabled = true;
+    const began = Date.now();
+    this.#button.disabled = true;
     try {
       for await (const { progress, ...space } of stream("space", { fresh }, this.signal)) {
         const bar = progress && { value: progress.done, max: progress.total, "aria-label": texts.progress };
-        fill(this.#content, bar ? h("progress", bar) : picture(space));
+        fill(this.#problem, bar && h("progress", bar));
+        if (bar) continue;
+        fill(this.#content, picture(space));
+        this.#age.show(began - 1000 * space.age_seconds);
+        if (space.age_seconds) this.#last = { time: began }; // an earlier result may lack the change
       }
     } catch (error) {
-      if (failure(error)) fill(this.#content, errorBox(error));
+      if (failure(error)) fill(this.#problem, errorBox(error));
+      if (this.#age.hidden) fill(this.#content);
     }
     this.#button.disabled = false;
   }
@@ -58,11 +75,7 @@ function picture(space) {
   if (!whole) return [hint(texts.noKeys), others];
   const least = space.prefixes.map(sizeOf).sort((one, other) => other - one)[SHOWN_PREFIXES - 1] ?? 0;
   const prefixes = space.prefixes.filter((usage) => sizeOf(usage) >= least).slice(0, SHOWN_PREFIXES);
-  const notes = [
-    !space.has_history && texts.withoutHistory,
-    space.is_partial && texts.partial,
-    space.age_seconds > 0 && texts.measuredAgo(space.age_seconds),
-  ];
+  const notes = [!space.has_history && texts.withoutHistory, space.is_partial && texts.partial];
   const legend = ["current", "history"].map((part) => h("span", { class: `legend ${part}` }, texts[part]));
   return [
     h(

@@ -1,6 +1,6 @@
 // The end of each member's log. Entries with the same index are in one column.
 
-import { h } from "../lib/dom.js";
+import { h, prose } from "../lib/dom.js";
 import { texts } from "../texts/raft.js";
 import { termAt } from "./story.js";
 import { isRunning, nameOf, roleOf, shownMembers } from "./world.js";
@@ -80,7 +80,7 @@ function row(world, member, columns) {
         { class: "entries", "aria-hidden": "true" },
         columns.map((index) => entry(state, index)),
       ),
-    problem && h("p", {}, texts.problem(problem)),
+    problem && h("p", {}, prose(texts.problem(problem))),
     state?.refusal && h("p", {}, texts.onlyStatus(state.refusal)),
   );
 }

@@ -48,7 +48,9 @@ export default class SlowPage extends Component {
     const rows = groups.slice(0, SHOWN_GROUPS).flatMap((group) => this.#rowsOf(group, answer));
     redraw(
       this.#content,
-      groups.length ? table(texts.pages.slow, columns, h("tbody", {}, rows)) : emptyState(texts.noSlow),
+      groups.length
+        ? table(texts.pages.slow, columns, h("tbody", {}, rows))
+        : members.some(({ problem }) => !problem) && emptyState(texts.noSlow),
       groups.length > SHOWN_GROUPS && hint(texts.andMore(groups.length - SHOWN_GROUPS)),
       problemsOf(members),
     );
@@ -107,7 +109,7 @@ function line(request) {
   return h(
     "tr",
     {},
-    h("td", {}, texts.moment(request.time_ms)),
+    h("td", { class: "moment" }, texts.moment(request.time_ms)),
     h("td", {}, request.member),
     h("td", { class: "code one-line" }, request.address),
     codeCell(showShortKey(request.key, 80)),

@@ -39,7 +39,11 @@ export const texts = {
         ? `The cluster tolerates the failure of ${counted(count, "more voter")}.`
         : "The next failure of a voter may stop all writes.",
   roles: { leader: "Leader", follower: "Follower", learner: "Learner" },
-  memberStates: { down: "Disconnected", unreachable: "Running, but unreachable", unknown: "No response here" },
+  memberStates: {
+    down: common.unreachable,
+    unknown: common.unreachable,
+    unreachable: "Running, but unreachable",
+  },
   quota: "Quota",
   quotaUse: ({ used_bytes: used, bytes: all }) =>
     `${bytes(used)} of ${bytes(all)} (${Math.round((100 * used) / all)}%)`,
@@ -62,7 +66,6 @@ export const texts = {
   mostVersions: "Most versions",
   withoutHistory: "etcd does not report the history.",
   partial: "Only the keys that you may read are counted.",
-  measuredAgo: (seconds) => `Measured ${common.duration(seconds)} ago.`,
   busiest: "Busiest clients",
   allClients: "All clients",
 

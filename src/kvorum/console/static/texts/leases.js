@@ -4,6 +4,7 @@ import { counted, texts as common } from "./common.js";
 
 export const texts = {
   ...common,
+  partsUpdatedAgo: (seconds) => `Long lists were updated up to ${common.duration(seconds)} ago`,
 
   about: "A lease deletes its keys when it expires. A client renews it to keep them.",
   leaseId: "Lease ID",

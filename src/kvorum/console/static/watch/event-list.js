@@ -108,7 +108,7 @@ export class EventList extends Component {
       h("td", {}, h("span", { class: BADGES[kind] }, texts.kinds[kind])),
       h("td", { class: "code" }, link(route, {}, name)),
       h("td", { class: "code hint one-line" }, value),
-      h("td", { class: "hint" }, time),
+      h("td", { class: "hint moment" }, time),
     );
     return { row, key, kind, text: `${name}\n${value}`.toLowerCase() };
   }

@@ -7,18 +7,23 @@ import { prefixError, queryForm, revisionIn, revisionInput } from "../lib/query.
 import { texts } from "../texts/watch.js";
 import { EventList } from "./event-list.js";
 
+/** Watches that keep their rows while the user is elsewhere. Each may have 32 MiB of keys. */
+const KEPT_WATCHES = 3;
+/** By user and question, oldest first. */
+const watches = new Map();
+
 export default class WatchPage extends Component {
+  #user;
   #prefix = codeInput({ placeholder: texts.allKeys });
   #from = revisionInput(texts.now);
-  #status = new LiveStatus();
-  #pauseButton = button(texts.pause, () => (this.#running ? this.#pause() : this.#resume()));
-  #problem = h("div");
-  #list = new EventList(this.#pauseButton);
-  /** The fields of the next stream. */
-  #fields;
-  #running = null;
-  /** Messages without `busy` that must come before the page is live again. Each sample begins with one. */
-  #doubts = 0;
+  #status = h("span");
+  #content = h("div");
+  #isSubmitted = false;
+
+  constructor(about) {
+    super();
+    this.#user = about.user;
+  }
 
   start() {
     const changes = () => ({ prefix: parseKey(this.#prefix.value), from: this.#from.value });
@@ -28,18 +33,50 @@ export default class WatchPage extends Component {
       field(texts.prefix, this.#prefix),
       field(texts.from, this.#from),
     );
+    this.addEventListener("submit", () => (this.#isSubmitted = true), { capture: true });
     this.className = "page";
-    fill(this, pageHeading(texts.pages.watch, texts.about, this.#status), form, this.#problem, this.#list);
+    fill(this, pageHeading(texts.pages.watch, texts.about, this.#status), form, this.#content);
   }
 
+  /** Continue the last watch with this question, unless the form asks for a new one. */
   show(route) {
     const from = revisionIn(route.from);
     this.#prefix.value = showKey(route.prefix);
     this.#from.value = from || "";
+    const question = JSON.stringify([this.#user, route.prefix, from]);
+    const watch = (!this.#isSubmitted && watches.get(question)) || new PrefixWatch(route.prefix, from);
+    this.#isSubmitted = false;
+    watches.delete(question);
+    watches.set(question, watch);
+    if (watches.size > KEPT_WATCHES) watches.delete(watches.keys().next().value);
+    fill(this.#status, watch.status);
+    fill(this.#content, watch);
+  }
+}
+
+/** The rows of one question. It follows the stream while it is in the document, unless it is paused. */
+class PrefixWatch extends Component {
+  status = new LiveStatus();
+  #pauseButton = button(texts.pause, () => (this.#running ? this.#pause() : this.#resume()));
+  #problem = h("div");
+  #list = new EventList(this.#pauseButton);
+  /** The fields of the next stream. */
+  #fields;
+  /** Null during a pause. */
+  #running = new AbortController();
+  /** Messages without `busy` that must come before the page is live again. Each sample begins with one. */
+  #doubts = 0;
+
+  constructor(prefix, from) {
+    super();
     // Revision 1 has no events.
-    this.#fields = { prefix: route.prefix, after: from && Math.max(from - 1, 1), replay: from > 0 };
+    this.#fields = { prefix, after: from && Math.max(from - 1, 1), replay: from > 0 };
     this.#list.clear();
-    this.#resume();
+    fill(this, this.#problem, this.#list);
+  }
+
+  start() {
+    if (this.#running || this.#problem.hasChildNodes()) this.#resume();
   }
 
   #resume() {
@@ -57,7 +94,7 @@ export default class WatchPage extends Component {
       "events",
       () => this.#fields,
       (message) => this.#receive(message),
-      this.#status,
+      this.status,
       signal,
       onerror,
     );
@@ -67,7 +104,7 @@ export default class WatchPage extends Component {
     this.#running.abort();
     this.#running = null;
     this.#pauseButton.textContent = texts.resume;
-    this.#status.show("paused", reason);
+    this.status.show("paused", reason);
   }
 
   #receive(message) {
@@ -77,8 +114,9 @@ export default class WatchPage extends Component {
     if (message.gap) return;
     if (message.busy && this.#fields.replay) return this.#pause(texts.moreFollow);
     this.#doubts = message.busy ? 2 : Math.max(this.#doubts - 1, 0);
-    this.#status.show(this.#doubts ? "busy" : "live");
+    this.status.show(this.#doubts ? "busy" : "live");
   }
 }
 
 customElements.define("watch-page", WatchPage);
+customElements.define("prefix-watch", PrefixWatch);

@@ -141,7 +141,7 @@ def test_counts_follow_the_store_without_a_new_listing(page: Page, console: Cons
     expect(rows(page)).to_have_text(["a/3", "b/1"])
     expect(row(page, "a/")).to_have_attribute("data-size", "2.1 kB")
     # The browser loads the icon at any time, and the sizes follow the changes.
-    assert not [url for url in calls if "/api/" in url and "/api/sizes" not in url]
+    assert not [url for url in calls if "/api/" in url and not url.endswith(("/sizes", "/quorum"))]
     client.delete("b/2")
     expect(rows(page)).to_have_text(["a/3"])
 
