@@ -80,6 +80,7 @@ class ConsoleServer:
         self._add_call("ticket", self._issue_ticket)
         self._add_call("clusters", self._names)
         self._add_call("about", self._about)
+        self._add_call("quorum", self._quorum)
         self._add_call("login", self._log_in)
         self._add_call("logout", self._log_out)
         for calls, writes in ((table.READS, False), (table.WRITES, True)):
@@ -179,11 +180,15 @@ class ConsoleServer:
             "kvorumctl": (await cluster.verified_shell(user, _origin_of(request))).ctl(),
         } | await permissions_of(user)
 
+    async def _quorum(self, request: HttpRequest) -> Answer:
+        return {"is_lost": await self._cluster(request).quorum.is_lost()}
+
     async def _log_in(self, request: HttpRequest) -> Answer:
         call = CallArguments(decode(request.body))
         if not (name := call.text("user")):
             raise ConsoleError("invalid", "the user is empty")
-        login_id = await self._cluster(request).logins.begin(name, call.text("password"))
+        cluster = self._cluster(request)
+        login_id = await cluster.quorum.unless_lost(cluster.logins.begin(name, call.text("password")))
         await self._log_out(request)
         return {"login": login_id}
 
