@@ -1,5 +1,6 @@
 // One key: its value, its history, and the actions that change it.
 
+import { DataAge } from "../lib/age.js";
 import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
@@ -20,6 +21,7 @@ export class KeyView extends Component {
   /** The last key-value that existed. A deleted key can be restored from it. */
   #lastSeen = null;
   #error = null;
+  #age = new DataAge();
   #reads = 0;
   #wantsFocus = false;
   #heading = h("div", { class: "bar heading" });
@@ -64,6 +66,7 @@ export class KeyView extends Component {
       const { kv } = await call("get", { key: this.#key }, this.signal);
       if (read < this.#reads) return;
       [this.#kv, this.#lastSeen, this.#error] = [kv, kv ?? this.#lastSeen, null];
+      this.#age.show();
     } catch (error) {
       if (read < this.#reads || !failure(error)) return;
       this.#error = error;
@@ -92,6 +95,7 @@ export class KeyView extends Component {
           this.#error,
           kv !== undefined && h("p", {}, texts.mayBeOutdated),
           button(texts.retry, () => this.#load()),
+          this.#age,
         ),
       described && facts(described),
       editor ?? (kv ? [this.#value, this.#history] : kv === null && [this.#missing(), this.#history]),

@@ -1,5 +1,6 @@
 // The store as of a past revision: the choice of the revision, the banner, and one key as it was.
 
+import { DataAge } from "../lib/age.js";
 import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
@@ -12,6 +13,7 @@ import {
   fill,
   h,
   openDialog,
+  prose,
   redraw,
   warning,
 } from "../lib/dom.js";
@@ -94,7 +96,7 @@ export class PastBanner extends Component {
       h(
         "p",
         { class: "gap" },
-        h("strong", {}, texts.asOf(revision, new Date(Number(this.#route.time)).getTime())),
+        h("strong", {}, prose(texts.asOf(revision, new Date(Number(this.#route.time)).getTime()))),
         " ",
         span && words(span),
       ),
@@ -156,12 +158,14 @@ export class PastKey extends Component {
     const differs = past.value !== now?.value;
     const value = valueViewOf(this.#key);
     value.show(past.value);
+    const age = new DataAge();
+    age.show();
     fill(
       this,
       this.#heading(differs && !this.#isReadOnly && button(texts.restore, () => this.#restore(past, now))),
       facts(past),
       value,
-      h("h3", {}, texts.sinceThen),
+      h("div", { class: "bar" }, h("h3", {}, texts.sinceThen), age),
       now && differs
         ? diffView(past.value, now.value)
         : h("p", { class: "hint" }, now ? texts.sameNow : texts.deletedNow),

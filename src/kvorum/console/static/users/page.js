@@ -1,5 +1,6 @@
 // The page of users, roles and permissions (users.py). It reads them again after each change.
 
+import { DataAge } from "../lib/age.js";
 import { call, failure, offerLogin } from "../lib/api.js";
 import { fromText, parseKey } from "../lib/bytes.js";
 import { button, codeInput, Component, errorBox, field, fill, h, pageHeading, redraw } from "../lib/dom.js";
@@ -22,6 +23,7 @@ export default class UsersPage extends Component {
   #chosen = {};
   #loading = new AbortController();
   #badge = h("span");
+  #age = new DataAge();
   #notice = h("div");
   #advice = h("div");
   #outcome = h("div", { "aria-live": "polite" });
@@ -40,7 +42,7 @@ export default class UsersPage extends Component {
     const filters = Object.keys(texts.filters).map((kind) => this.#filter(kind));
     fill(
       this,
-      pageHeading(texts.heading, texts.about, this.#badge, reload),
+      pageHeading(texts.heading, texts.about, this.#badge, this.#age, reload),
       this.#outcome,
       this.#notice,
       this.#advice,
@@ -67,6 +69,7 @@ export default class UsersPage extends Component {
     try {
       const answer = await call("users", this.#chosen, signal);
       this.#draw(answer);
+      this.#age.show();
       if (!answer.is_enabled) this.#advise(signal);
     } catch (error) {
       if (!failure(error)) return;
