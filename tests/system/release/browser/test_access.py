@@ -119,7 +119,14 @@ def test_a_certificate_has_the_actions_of_its_user(
         expect(buttons).to_have_count(0)
         open_page(page, "Users")
         expect(page.get_by_role("rowheader")).to_have_text(["app", "prefix app/", "prefix shared/"])
-        open_page(page, "Leases")
+        for key, count in (("app/1", 1), ("shared/2", 0)):
+            page.goto(apps.address_of(f"keys?prefix={key[:-1]}&key={key}"))
+            expect(page.locator("key-view")).to_contain_text(key)
+            expect(page.locator("key-view").get_by_role("button", name="Edit", exact=True)).to_have_count(
+                count
+            )
+            expect(page.get_by_role("link", name="New key")).to_have_count(count)
+        page.goto(apps.address_of("leases"))
         expect(page.locator("td.keys")).to_have_text(["shared/2", "app/1"])
         press(page, "Revoke")
         confirm(page, "Revoke", "app/1")

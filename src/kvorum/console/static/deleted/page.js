@@ -21,6 +21,7 @@ import {
 import { queryForm, Results, revisionIn, revisionInput } from "../lib/query.js";
 import { revisionTime } from "../lib/revision-time.js";
 import { link } from "../lib/router.js";
+import { mayWrite } from "../lib/permissions.js";
 import { texts } from "../texts/deleted.js";
 import { diffView } from "../values/diff-view.js";
 import { previewOf } from "../values/preview.js";
@@ -51,13 +52,13 @@ export default class DeletedPage extends Component {
   show({ prefix, until }) {
     this.#prefix.value = showKey(prefix);
     this.#until.value = revisionIn(until) || "";
-    fill(this.#results, new DeletedKeys(prefix, revisionIn(until), this.#about.read_only));
+    fill(this.#results, new DeletedKeys(prefix, revisionIn(until), this.#about));
   }
 }
 
 class DeletedKeys extends Results {
   #prefix;
-  #isReadOnly;
+  #about;
   /** The revisions at which the list begins and continues, and the oldest one of the history. */
   #until = null;
   #next;
@@ -73,9 +74,9 @@ class DeletedKeys extends Results {
     this.#rows,
   );
 
-  constructor(prefix, until, isReadOnly) {
+  constructor(prefix, until, about) {
     super();
-    [this.#prefix, this.#next, this.#isReadOnly] = [prefix, until, isReadOnly];
+    [this.#prefix, this.#next, this.#about] = [prefix, until, about];
   }
 
   request() {
@@ -88,13 +89,13 @@ class DeletedKeys extends Results {
     const { revision, count, rows } = deletion;
     this.#count += count;
     if (count > 1) {
-      const listAgain = () => this.replaceWith(new DeletedKeys(this.#prefix, this.#until, false));
+      const listAgain = () => this.replaceWith(new DeletedKeys(this.#prefix, this.#until, this.#about));
       const restore = () => restoreDeletion(this.#prefix, revision, listAgain);
       const note = h(
         "td",
         { colspan: 3 },
         texts.manyKeys(rows.length, count),
-        !this.#isReadOnly && button(texts.restoreAll, restore),
+        rows.every(({ key }) => mayWrite(this.#about, key)) && button(texts.restoreAll, restore),
       );
       this.#rows.append(
         h("tr", { class: "note" }, h("td", { "data-label": texts.revision }, revision), note),
@@ -124,7 +125,7 @@ class DeletedKeys extends Results {
     );
     const restore =
       hasValue &&
-      !this.#isReadOnly &&
+      mayWrite(this.#about, key) &&
       button(texts.restore, () => this.#restore(key, revision - 1, value, cell));
     const cell = h("td", { class: "number" }, exists ? existsAgain(key) : restore);
     const name = link({ page: "keys", key, revision: String(revision - 1) }, {}, showShortKey(key));

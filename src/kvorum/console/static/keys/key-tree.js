@@ -9,6 +9,7 @@ import { command } from "../lib/command.js";
 import { button, Component, emptyState, errorBox, fill, h } from "../lib/dom.js";
 import { link } from "../lib/router.js";
 import { throttled } from "../lib/schedule.js";
+import { mayWriteSome } from "../lib/permissions.js";
 import { texts } from "../texts/keys.js";
 import { Branch } from "./branch.js";
 import { isCrowded, Measurement, showSize, surveyCrowded } from "./sizes.js";
@@ -52,7 +53,7 @@ export class KeyTree extends Component {
     this.separator = separator;
     this.#about = about;
     this.#root = new Branch(this, prefix, 0);
-    this.selection = new Selection({ prefix, separator, revision }, !about.read_only, () => {
+    this.selection = new Selection({ prefix, separator, revision }, mayWriteSome(about), () => {
       this.classList.toggle("selects", this.selection.isActive);
       for (const row of this.#root.rows()) this.drawBox(row);
     });

@@ -10,6 +10,7 @@ import { editorOf, openEditor } from "./key-editor.js";
 import { KeyHistory } from "./key-history.js";
 import { link } from "../lib/router.js";
 import { throttled } from "../lib/schedule.js";
+import { mayWrite } from "../lib/permissions.js";
 import { texts } from "../texts/keys.js";
 import { ValueView } from "../values/value-view.js";
 
@@ -35,9 +36,9 @@ export class KeyView extends Component {
   constructor(key, about) {
     super();
     this.#key = key;
-    this.#isReadOnly = about.read_only;
+    this.#isReadOnly = !mayWrite(about, key);
     this.#value = valueViewOf(key);
-    this.#history = new KeyHistory(key, about.read_only ? null : (version) => this.#restore(version));
+    this.#history = new KeyHistory(key, this.#isReadOnly ? null : (version) => this.#restore(version));
     this.addEventListener("editorchange", () => (editorOf(key) ? this.#draw() : this.#load()));
     this.addEventListener("newerversion", () => this.refresh());
   }

@@ -9,6 +9,7 @@ import { KeyView } from "./key-view.js";
 import { chooseRevision, PastBanner, PastKey } from "./past.js";
 import { link, navigate } from "../lib/router.js";
 import { LiveStatus, follow } from "../lib/live.js";
+import { mayWriteSome } from "../lib/permissions.js";
 import { texts } from "../texts/keys.js";
 
 /** The pause in typing after which the tree shows another prefix. */
@@ -82,7 +83,7 @@ export default class KeysPage extends Component {
 
   #detailOf({ page, key, prefix, revision }) {
     if (key && revision) return new PastKey(key, Number(revision), this.#about);
-    if (page === "new" && !revision && !this.#about.read_only) return newKeyEditor(prefix);
+    if (page === "new" && !revision && mayWriteSome(this.#about, prefix)) return newKeyEditor(prefix);
     if (key) return new KeyView(key, this.#about);
     return emptyState(texts.noKeyChosen, h("p", {}, texts.chooseKey));
   }
@@ -104,7 +105,7 @@ export default class KeysPage extends Component {
 
   #showTree(route, openPrefixes) {
     const { prefix, separator, revision } = route;
-    const canWrite = !this.#about.read_only && !revision;
+    const canWrite = mayWriteSome(this.#about, prefix) && !revision;
     if (parseKey(this.#prefix.value) !== prefix) this.#prefix.value = showKey(prefix);
     if (parseKey(this.#separator.value) !== separator) this.#separator.value = showKey(separator);
     fill(this.#newKey, canWrite && link({ page: "new", key: "" }, { class: "button" }, texts.newKey));

@@ -18,6 +18,7 @@ import {
   warning,
 } from "../lib/dom.js";
 import { link, navigate } from "../lib/router.js";
+import { mayWrite } from "../lib/permissions.js";
 import { texts } from "../texts/past.js";
 import { diffView } from "../values/diff-view.js";
 import { facts, valueViewOf } from "./key-view.js";
@@ -121,7 +122,7 @@ export class PastKey extends Component {
 
   constructor(key, revision, about) {
     super();
-    [this.#key, this.#revision, this.#isReadOnly] = [key, revision, about.read_only];
+    [this.#key, this.#revision, this.#isReadOnly] = [key, revision, !mayWrite(about, key)];
   }
 
   async start() {
