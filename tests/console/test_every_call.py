@@ -115,7 +115,7 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
         "slow": {},
         "plan_import": many | {"piece": piece, "is_last": True, "encoding": "", "leased": ""},
         "plan_delete plan_revert plan_undo write_batch export": many | {"revision": 2, "keys": [item]},
-        "plan_restore": many | {"prefix": "", "revision": 4},
+        "plan_restore": many | {"prefix": "", "first": 4, "last": 4},
         "plan_copy": many | {"source": "", "target": "new/"},
         "transaction transaction_code": steps,
         "v2_node v2_outcome v2_put v2_delete": {"key": "/old", "value": "new", "modified": modified},

@@ -100,7 +100,7 @@ NEW_PREFIX_BYTES: Final = 4096
 """The new prefix of copied keys. A preview keeps it once for each key of a slice."""
 READ_PER_WANTED_KEY: Final = 8
 """Keys that a preview reads at most to look up one. Above that, a read of its own is cheaper."""
-BATCH_KEYS: Final = 10_000
+BATCH_KEYS: Final = 50_000
 """Keys that one transaction deletes. A million would stop all other writes for seconds."""
 BATCH_STORED_BYTES: Final = 32 * 1024 * 1024
 """The size of these keys and their values. etcd loads them all to compare their revisions."""
@@ -125,10 +125,6 @@ PERIOD_SECONDS: Final = 30.0
 """The longest time for one period. etcd reads all later history again and again, while writes wait."""
 DELETION_BYTES: Final = 96 * 1024 * 1024
 """The largest answer with deletions: a million keys of 85 bytes. Fragments would take etcd many minutes."""
-PART_KEYS: Final = 8
-"""Keys from which a revision counts as a part that another one continues. Clients delete few in any order."""
-PART_REVISIONS: Final = 10_000
-"""Revisions of other clients between two parts of a deletion: a second of a very busy cluster."""
 HISTORY_READERS: Final = 2
 """Periods that are read at the same time. Each may take four times DELETION_BYTES of memory."""
 

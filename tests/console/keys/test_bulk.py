@@ -36,8 +36,7 @@ class Preview:
         self.skipped: dict[str, str] = {}
 
     def write_batch(self, batch: Any) -> Any:
-        is_continued = batch is not self.batches[-1]
-        answer = self.console.call("write_batch", **self.fields, **batch, is_continued=is_continued)
+        answer = self.console.call("write_batch", **self.fields, **batch)
         self.skipped |= {one["key"]: one["kind"] for one in answer["skipped"]}
         return answer
 
@@ -95,27 +94,29 @@ def test_every_export_can_be_imported(console: Console, client: Client) -> None:
 
 
 def test_a_deletion_in_parts_is_restored_whole(console: Console, client: Client) -> None:
-    put_all(client, (b"%s/%02d" % (name, number) for name in (b"a", b"z") for number in range(20)))
-    put_all(client, [b"y", *(b"m/%03d" % number for number in range(255))])
-    client.delete(prefix("a/"))
-    preview = Preview(console, "delete", selected=[{"key": f"m/{number:03}"} for number in range(255)])
-    client.put("m/200", "changed")
-    revisions = []
-    for batch in preview.batches:
-        preview.write_batch(batch)
-        revisions.append(client.put("y", "").revision - 1)
+    put_all(client, (b"z/%02d" % number for number in range(20)))
+    put_all(client, [b"y", *(b"m/%03d" % number for number in range(257))])
+    preview = Preview(console, "delete", selected=[{"key": f"m/{number:03}"} for number in range(257)])
+    first = client.put("m/200", "changed").revision
+    for number, batch in enumerate(preview.batches):
         client.delete("y")
+        last = preview.write_batch(batch)["revision"]
+        client.put("y", str(number))
     unrelated = client.delete(prefix("z/")).revision
-    assert (len(revisions), preview.skipped) == (3, {"m/200": "changed"})
-    assert Preview(console, "restore", prefix="", revision=unrelated).groups == {"restore": 20}
+    assert (len(preview.batches), preview.skipped) == (3, {"m/200": "changed"})
+    restore = partial(Preview, console, "restore", prefix="", first=first, last=last)
+    assert restore(first=unrelated, last=unrelated).groups == {"restore": 20}
+    (row,) = restore(prefix="y").rows
+    assert row["value"] == b64encode(b"1").decode()
+    with pytest.raises(RefusedCallError, match="must ascend"):
+        restore(last=unrelated + 1)
     client.put("m/000", "again")
-    for revision in revisions:
-        preview = Preview(console, "restore", prefix="", revision=revision)
-        assert preview.groups == {"restore": 253, "exists": 1}
+    preview = restore(least="m/000", greatest="m/256")
+    assert preview.groups == {"restore": 255, "exists": 1}
     client.compact(unrelated)
-    assert (preview.write(), client.count(EVERYTHING)) == (253, 255)
+    assert (preview.write(), client.count(EVERYTHING)) == (255, 258)
     with pytest.raises(RefusedCallError, match="have been compacted"):
-        Preview(console, "restore", prefix="", revision=unrelated)
+        restore(first=unrelated, last=unrelated)
 
 
 def test_a_deletion_spares_new_and_changed_keys(console: Console, client: Client) -> None:
@@ -126,7 +127,11 @@ def test_a_deletion_spares_new_and_changed_keys(console: Console, client: Client
     answer = preview.write_batch(batch)
     assert (answer["written"], answer["found"], preview.skipped) == (298, 1, {"a/100": "changed"})
     assert store(client) == {"a/100": "changed", "a/1000": "new"}
-    assert Preview(console, "restore", prefix="", revision=client.range("a").revision).write() == 298
+    assert answer["is_split"]
+    assert (
+        Preview(console, "restore", prefix="", first=batch["revision"], last=answer["revision"]).write()
+        == 299
+    )
 
 
 @pytest.mark.parametrize("change", [Put("a/1", "x"), Delete("a/1"), Put("b/1", "x"), Delete("b/1")], ids=repr)

@@ -13,8 +13,7 @@ import time
 from bisect import bisect_left, bisect_right
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager
-from itertools import chain, groupby
-from operator import attrgetter
+from itertools import chain
 from typing import Final, NamedTuple, final
 
 from kvorum.client import AsyncClient, CompactedError, EtcdError, prefix
@@ -34,18 +33,6 @@ class _Deletion(NamedTuple):
     revision: int
     total: int
     first_keys: list[bytes]
-
-
-@final
-class DeletedPart(NamedTuple):
-    """The least and the greatest key that a revision has deleted."""
-
-    first: bytes
-    last: bytes
-    revision: int
-    is_large: bool
-    is_continued: bool
-    """The console has deleted further keys in a later revision. ``bulk_write.py`` marks that."""
 
 
 async def list_deleted(call: PageCall) -> AsyncGenerator[Answer, None]:
@@ -105,60 +92,12 @@ async def _history(
         raise ConsoleError("long_history", f"the history since revision {first} takes too long") from None
 
 
-async def whole_deletion(client: AsyncClient, branch: bytes, revision: int, oldest: int) -> list[DeletedPart]:
-    """Return all parts of the deletion to which a revision after ``oldest`` belongs, in their order."""
-    newest, reach = await current_revision(client, branch), limits.PART_REVISIONS
-    low, high = revision, revision - 1
-    known: list[DeletedPart] = []
-
-    async def read(first: int, last: int) -> None:
-        """Extend ``known`` to these revisions."""
-        nonlocal low, high
-        first, last = max(first, oldest + 1), min(last, newest)
-        if first < low:
-            known[:0], low = await _parts(client, branch, first, low - 1), first
-        if last > high:
-            known.extend(await _parts(client, branch, high + 1, last))
-            high = last
-
-    def following(part: DeletedPart) -> DeletedPart | None:
-        """Return the part with the next key. Other clients may have deleted keys in between."""
-        later = []
-        for one in known[bisect_right(known, part.revision, key=attrgetter("revision")) :]:
-            if one.first > part.last and one.revision <= part.revision + reach:
-                later.append(one)
-                if one.is_large:
-                    break
-        return min(later, key=attrgetter("first"), default=None)
-
-    await read(revision - reach, revision)
-    parts = [one for one in known if one.revision == revision]
-    while parts and parts[-1].is_continued:
-        await read(low, parts[-1].revision + reach)
-        if not (part := following(parts[-1])):
-            break
-        parts.append(part)
-    while parts:
-        await read(parts[0].revision - reach, high)
-        earlier = (one for one in known if one.is_continued and one.revision < parts[0].revision)
-        lower = (one for one in earlier if one.last < parts[0].first)
-        part = max(lower, key=attrgetter("last", "revision"), default=None)
-        if not part or following(part) != parts[0]:
-            break
-        parts.insert(0, part)
-    return parts
-
-
-async def _parts(client: AsyncClient, branch: bytes, first: int, last: int) -> list[DeletedPart]:
-    found = []
+async def deleted_keys(client: AsyncClient, branch: bytes, first: int, last: int) -> dict[bytes, int]:
+    """Return the keys that the revisions ``first`` to ``last`` have deleted, each with the last of these."""
+    found: dict[bytes, int] = {}
     async with _history(client, branch, first, last) as answers:
         async for events in answers:
-            for revision, deleted in groupby(events, _revision_of):
-                keys = [event.kv.key for event in deleted]
-                is_large, greatest = len(keys) >= limits.PART_KEYS, max(keys)
-                if revision <= last:
-                    is_continued = is_large and keys[0] == greatest
-                    found.append(DeletedPart(min(keys), greatest, revision, is_large, is_continued))
+            found |= {event.kv.key: _revision_of(event) for event in events if _revision_of(event) <= last}
     return found
 
 

@@ -10,6 +10,7 @@ A row has a ``kind`` and a ``key``. If the key exists, the row has its ``revisio
 
 import asyncio
 from base64 import b64encode
+from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import asdict
@@ -20,7 +21,7 @@ from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValue, Permi
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError, decode, encode
 from kvorum.console.clusters import PageCall
-from kvorum.console.pages.deleted import whole_deletion
+from kvorum.console.pages.deleted import deleted_keys
 from kvorum.console.pages.keys.bulk_write import base64_in, writer_of
 from kvorum.console.pages.keys.selection import SelectedKeys
 from kvorum.console.revisions import current_revision, oldest_revision
@@ -46,7 +47,7 @@ _Planned: TypeAlias = tuple[Difference, KeyValue | None]
 async def plan_delete(call: PageCall) -> AsyncGenerator[Answer, None]:
     """Yield the preview for the deletion of the selected keys. A batch has ``ranges`` with just its keys."""
     selection = SelectedKeys(call)
-    most_ranges = call.number("max_ops", 1, limits.BATCH_OPERATIONS) - 1  # see bulk_write.py
+    most_ranges = call.number("max_ops", 1, limits.BATCH_OPERATIONS)
     most = (most_ranges, limits.BATCH_KEYS, limits.BATCH_STORED_BYTES, limits.PLANNED_BYTES)
     used, rows, ranges = [0] * len(most), list[Answer](), list[Answer]()
     async for (start, end), found in selection.slices():
@@ -139,29 +140,42 @@ async def plan_import(call: PageCall) -> AsyncGenerator[Answer, None]:
 
 
 async def plan_restore(call: PageCall) -> AsyncGenerator[Answer, None]:
-    """Yield the preview that restores the deletion below ``prefix`` to which ``revision`` belongs.
+    """Yield the preview that restores the keys below ``prefix`` that revisions ``first`` to ``last`` deleted.
 
-    The first message has the ``first`` and ``last`` revision of its parts, and the ``oldest`` readable one.
+    ``least`` and ``greatest`` are optional bounds of the keys. A key gets the value that it had last.
     """
-    client, branch, revision = call.client, call.data("prefix"), call.revision("revision")
+    client, branch = call.client, call.data("prefix")
+    first, last = max(call.revision("first"), 1), call.revision("last")
     oldest, present = await oldest_revision(client, branch), await current_revision(client, branch)
-    if revision <= oldest:
-        raise ConsoleError("compacted", f"the values before revision {revision} have been compacted")
-    if not (parts := await whole_deletion(client, branch, revision, oldest)):
-        raise ConsoleError("invalid", f"revision {revision} has deleted no key with this prefix")
-    yield {"first": parts[0].revision, "last": parts[-1].revision, "oldest": oldest}
+    if first <= oldest and oldest > 1:
+        raise ConsoleError("compacted", f"the values before revision {oldest} have been compacted")
+    if not first <= last <= present:
+        raise ConsoleError("invalid", f"the revisions must ascend, and the store's newest is {present}")
+    least, greatest = call.data("least", b""), call.data("greatest", b"")
+    by_revision: defaultdict[int, list[bytes]] = defaultdict(list)
+    for key, revision in sorted((await deleted_keys(client, branch, first, last)).items()):
+        if least <= key <= (greatest or key):
+            by_revision[revision].append(key)
 
     async def changes() -> AsyncIterator[_Planned]:
-        for part in parts:
-            keys = KeyRange(part.first, part.last + b"\0" if part.last != part.first else b"")
-            async for found in scan(client, keys, revision=part.revision - 1):
-                kept = {kv.key async for kv in _find(client, [kv.key for kv in found], part.revision)}
-                deleted = [kv for kv in found if kv.key not in kept]
+        for revision, keys in by_revision.items():
+            old = _find(client, keys, revision - 1)
+            while deleted := await _take(old):
                 async for planned in _puts(client, deleted, present, overwrites=call.flag("overwrites")):
                     yield planned
 
     async for batch in _batches(call, changes(), present):
         yield batch
+
+
+async def _take(source: AsyncIterator[KeyValue]) -> list[KeyValue]:
+    taken, size = [], 0
+    async for kv in source:
+        taken.append(kv)
+        size += len(kv.key) + len(kv.value)
+        if len(taken) == limits.PLANNED_KEYS or size > limits.PLANNED_BYTES:
+            break
+    return taken
 
 
 async def plan_revert(call: PageCall) -> AsyncGenerator[Answer, None]:

@@ -1,13 +1,7 @@
-"""Writes one batch of a preview from ``bulk_plan.py``. A call can be repeated safely.
-
-A deletion that takes several transactions should be restored as a whole, but a revision has no place for a
-note. So a transaction that another one follows deletes its greatest key first, which no deletion of a range
-does. ``pages/deleted.py`` finds the parts by that order.
-"""
+"""Writes one batch of a preview from ``bulk_plan.py``. A call can be repeated safely."""
 
 from base64 import b64decode
 from collections.abc import Callable
-from itertools import pairwise
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.client import Delete, DeleteResult, EtcdError, KeyRange, mod_revision
@@ -15,6 +9,7 @@ from kvorum.client.keys import intended
 from kvorum.console import limits
 from kvorum.console.calls import Answer, CallArguments, ConsoleError
 from kvorum.console.clusters import PageCall
+from kvorum.console.revisions import current_revision
 from kvorum.diagnosis.key_changes import WRITES, ChangeWriter, Difference, is_too_large
 from kvorum.diagnosis.txn_limits import txn_limits
 
@@ -43,23 +38,27 @@ async def write_batch(call: PageCall) -> Answer:
     """Write the ``rows`` whose keys are as in the preview.
 
     The answer has the numbers of keys that were ``written``, and that were ``found`` as they shall be.
-    The others are ``skipped``, each with its ``key`` and the reason as its ``kind``.
+    The others are ``skipped``, each with its ``key`` and the reason as its ``kind``. A deletion also has
+    ``is_split`` if it took a transaction for every few keys, and a ``revision`` at which it was complete.
     """
     skipped: list[Difference] = []
     writer = writer_of(call, skipped.append)
     changes = [_change_in(row) for row in call.objects("rows", limits.BATCH_KEYS)]
+    deletion: Answer = {}
     try:
-        if "ranges" in call and changes:
-            await _delete(call, writer, changes)
-        else:
+        is_deletion = "ranges" in call and bool(changes)
+        if not (is_whole := is_deletion and await _delete_at_once(call, writer, len(changes))):
             for batch in writer.batches(changes):
                 await writer.write(batch)
+        if is_deletion:
+            deletion["is_split"] = not is_whole and writer.written > writer.most_operations
+            deletion["revision"] = await current_revision(call.client, changes[0].key)
     except EtcdError as error:
         if writer.has_doubt or writer.written or writer.found:
             raise ConsoleError("uncertain", error.message) from None
         raise
     found = 0 if writer.has_doubt else writer.found
-    return {
+    return deletion | {
         "written": writer.written + writer.found - found,
         "found": found,
         "skipped": [{"key": change.key, "kind": change.kind} for change in skipped],
@@ -73,21 +72,18 @@ def _change_in(row: CallArguments) -> Difference:
     return Difference(*wanted, row.revision("revision", 0), 0, *source)
 
 
-async def _delete(call: PageCall, writer: ChangeWriter, changes: list[Difference]) -> None:
-    """Delete the ``ranges`` at once, or key by key if they have a key that is newer than ``revision``."""
+async def _delete_at_once(call: PageCall, writer: ChangeWriter, count: int) -> bool:
+    """Delete the ``ranges`` and return True, unless they have a key that is newer than ``revision``."""
     ranges = [KeyRange(one.key(), one.data("end")) for one in call.objects("ranges", limits.BATCH_OPERATIONS)]
-    seen, is_continued = call.number("revision", 1, MAX_INT64 - 1), call.flag("is_continued")
-    deletions = [Delete(changes[-1].key)] * is_continued + [Delete(intended(keys)) for keys in ranges]
+    seen = call.number("revision", 1, MAX_INT64 - 1)
     unchanged = [mod_revision(keys) < seen + 1 for keys in ranges]
     try:
-        if len(deletions) <= writer.most_operations and (done := await call.client.txn(unchanged, deletions)):
-            writer.written = sum(one.deleted for one in done.results if isinstance(one, DeleteResult))
-            writer.found = len(changes) - writer.written
-            return
+        done = await call.client.txn(unchanged, [Delete(intended(keys)) for keys in ranges])
     except EtcdError as error:
         if not is_too_large(error):
             raise
-    count = -(-len(changes) // writer.most_operations)  # of equal size, because few keys are not a mark
-    for start, end in pairwise(len(changes) * number // count for number in range(count + 1)):
-        for batch in writer.batches(changes[start:end]):
-            await writer.write(batch[::-1] if is_continued or batch[-1] is not changes[-1] else batch)
+        return False
+    if done:
+        writer.written = sum(one.deleted for one in done.results if isinstance(one, DeleteResult))
+        writer.found = count - writer.written
+    return bool(done)

@@ -3,7 +3,9 @@
 import { failure, fetchFile, stream } from "../lib/api.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import { button, checkbox, codeInput, field, fill, h, openDialog, saveFile } from "../lib/dom.js";
+import { revisionIn, revisionInput } from "../lib/query.js";
 import { texts } from "../texts/bulk.js";
+import { recordedDeletion } from "./deletions.js";
 import { ChangeDialog, problemBox, restoreDialog } from "./dialog.js";
 
 export function deleteKeys(selected, ondone) {
@@ -17,23 +19,25 @@ export function revertKeys(selected, revision) {
   restoreDialog("restore", [h("p", {}, texts.aboutRevert(revision))], read);
 }
 
-/** Restore all keys below a prefix of the deletion to which a revision belongs. */
-export function restoreDeletion(prefix, revision, ondone) {
+/** Restore all keys below a prefix of the deletion that has removed a key in a revision. */
+export function restoreDeletion(prefix, key, revision, ondone) {
+  const known = recordedDeletion(key, revision) ?? { first: revision, last: revision };
+  const [first, last] = [revisionInput(""), revisionInput("")];
+  [first.value, last.value, first.required, last.required] = [known.first, known.last, true, true];
   const overwrites = h("input", { type: "checkbox" });
-  let span;
-  async function* read(fields, signal) {
-    const more = { prefix, revision, overwrites: overwrites.checked };
-    for await (const message of stream("plan_restore", { ...fields, ...more }, signal)) {
-      if (message.rows) yield message;
-      else span = message;
-    }
-  }
-  const notes = () => (span.first < span.last ? [texts.hasParts(span)] : []);
+  const read = (fields, signal) => {
+    const span = { first: revisionIn(first.value), last: revisionIn(last.value) };
+    // The bounds of the keys leave out what other clients have deleted between the recorded parts.
+    const bounds = span.first === known.first && span.last === known.last ? known : {};
+    const more = { ...bounds, ...span, prefix, overwrites: overwrites.checked };
+    return stream("plan_restore", { ...fields, ...more }, signal);
+  };
   const inputs = [
-    h("p", {}, texts.aboutDeletion(revision, prefix && showShortKey(prefix))),
+    h("p", {}, texts.aboutDeletion(prefix && showShortKey(prefix))),
+    h("div", { class: "bar" }, field(texts.fromRevision, first), field(texts.toRevision, last)),
     checkbox(texts.overwrites, overwrites),
   ];
-  restoreDialog("restore", inputs, read, notes, ondone);
+  restoreDialog("restore", inputs, read, ondone);
 }
 
 /** Copy or rename keys, as `kind` says. The user replaces the branch that has them all. */

@@ -4,6 +4,7 @@ import { call, callOnce, failure, stream } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { button, checkbox, errorBox, fill, h, onFirstClick, warning } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
+import { recordDeletion } from "./deletions.js";
 import { load, Plan } from "./plan.js";
 
 /** A batch is valid, so "invalid" is the error page of a proxy. */
@@ -130,8 +131,10 @@ export class ChangeDialog {
     fill(this.#content, this.#change.notes?.().map(warning), plan.totals(), plan.list());
     if (!plan.keys) return this.#show(h("p", {}, texts.nothingToDo), texts.close);
     const count = plan.batches.length;
-    const summary = count === 1 ? h("p", {}, texts.oneTransaction) : warning(texts.manyTransactions(count));
-    const look = this.#change.kind === "delete" ? "primary danger" : "primary";
+    const isDeletion = this.#change.kind === "delete";
+    const one = isDeletion && plan.keys > limits.max_ops ? texts.oneUnlessChanged : texts.oneTransaction;
+    const summary = count === 1 ? h("p", {}, one) : warning(texts.manyTransactions(count));
+    const look = isDeletion ? "primary danger" : "primary";
     const agree = onFirstClick(() => this.#write());
     this.#content.prepend(summary); // below the list it would be out of sight
     this.#show([], texts.cancel, button(this.#words.action(plan.keys), agree, { class: look }));
@@ -170,7 +173,7 @@ export class ChangeDialog {
   async #writeBatch(done) {
     const { batches } = this.#plan;
     const batch = await load(batches[done.batches]);
-    const fields = { ...this.#limits, ...batch, is_continued: done.batches + 1 < batches.length };
+    const fields = { ...this.#limits, ...batch };
     fields.rows = batch.rows.map((row) => ({ ...row, before: undefined }));
     let answer;
     for (let attempt = 1; !answer; attempt++) {
@@ -191,6 +194,11 @@ export class ChangeDialog {
     done[done.hasDoubt ? "keys" : "found"] += answer.found;
     done.revision ??= batch.revision;
     done.hasDoubt = false;
+    done.isSplit ||= answer.is_split;
+    if (!answer.revision || !(done.isSplit || batches.length > 1)) return;
+    const [least, greatest] = [batches[0].first, batches[done.batches].last];
+    done.deletion = { first: done.revision + 1, last: answer.revision, least, greatest };
+    recordDeletion(done.deletion);
   }
 
   #report(error) {
@@ -198,6 +206,8 @@ export class ChangeDialog {
     const lines = [
       h("h3", {}, texts.progress(this.#words.done, done.keys, keys)),
       done.found > 0 && h("p", {}, texts.doneByOthers(done.found)),
+      done.isSplit && warning(texts.wasSplit),
+      done.deletion && h("p", {}, texts.deletedIn(done.deletion)),
       done.keys > 0 && h("p", { class: "hint" }, texts.howToUndo(done.revision)),
     ];
     const skipped = [...done.skipped.totals(), ...done.skipped.list()];
@@ -242,11 +252,10 @@ export class ChangeDialog {
 }
 
 /** Open the dialog for a change that brings back old keys, which may have had leases. */
-export function restoreDialog(kind, inputs, read, notes, ondone) {
+export function restoreDialog(kind, inputs, read, ondone) {
   const expired = h("input", { type: "checkbox" });
   const change = {
     kind,
-    notes,
     isReady: true,
     inputs: [...inputs, checkbox(texts.restoresExpired, expired)],
     read: (limits, signal) => read({ ...limits, restores_expired: expired.checked }, signal),

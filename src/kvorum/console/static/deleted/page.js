@@ -90,7 +90,7 @@ class DeletedKeys extends Results {
     this.#count += count;
     if (count > 1) {
       const listAgain = () => this.replaceWith(new DeletedKeys(this.#prefix, this.#until, this.#about));
-      const restore = () => restoreDeletion(this.#prefix, revision, listAgain);
+      const restore = () => restoreDeletion(this.#prefix, rows[0].key, revision, listAgain);
       const note = h(
         "td",
         { colspan: 3 },

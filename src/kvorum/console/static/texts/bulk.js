@@ -73,16 +73,18 @@ export const texts = {
   restoresExpired: "Also restore keys whose lease has ended, never to expire",
   aboutRevert: (revision) =>
     `The selection returns to revision ${revision}. Keys that were created in its branches since then are deleted.`,
-  aboutDeletion: (revision, prefix) =>
-    `This restores the deletion of revision ${revision}${prefix && `, as far as its keys begin with ${prefix}`}.`,
-  hasParts: ({ first, last, oldest }) =>
-    `The console made this deletion in parts, in revisions ${first} to ${last}. All of them are included.` +
-    (oldest > 1 ? ` Any part up to revision ${oldest} has been compacted, and cannot be restored.` : ""),
+  aboutDeletion: (prefix) =>
+    `This restores the keys that these revisions have deleted${prefix && `, as far as they begin with ${prefix}`}. ` +
+    "If a script or another browser made the deletion in parts, enter the revisions of all of them.",
+  fromRevision: "From revision",
+  toRevision: "To revision",
   amount: (count, size) => `${keys(count)}, ${bytes(size)}`,
   tooManyKeys: "the page cannot keep this many keys; select fewer",
   isInside: "The new prefix is inside the selection. Keys that are already there are included, too.",
   nothingToDo: "There is nothing to write.",
   oneTransaction: "This is one transaction. A key that has changed since this preview is skipped.",
+  oneUnlessChanged:
+    "This is one transaction, unless a client first writes among these keys. It then takes several, and spares the written keys.",
   manyTransactions: (count) =>
     `This takes ${number(count)} transactions, and clients see the states between them. A key that has changed since this preview is skipped.`,
 
@@ -90,6 +92,9 @@ export const texts = {
   undo: "Undo…",
   progress: (verb, done, all) => `${verb} ${done === all ? "" : `${number(done)} of `}${keys(all)}`,
   doneByOthers: (count) => `Another client had already done this for ${keys(count)}.`,
+  wasSplit:
+    "Keys were changed or created here since the preview. They were spared, so the deletion took several transactions.",
+  deletedIn: ({ first, last }) => `The deletion is in the revisions ${first} to ${last}.`,
   howToUndo: (revision) => `To undo this later, show the keys as of revision ${revision}, and restore them.`,
   parts: { done: "Done", unknown: "Unknown", notDone: "Not done" },
   part: (title, count) => `${title}: ${keys(count)}`,

@@ -53,13 +53,13 @@ def test_a_new_process_does_not_run_a_transaction_again(page: Page, kvorum: Memb
 
 def test_a_batch_that_is_sent_again_is_no_conflict(page: Page, console: Console, client: Client) -> None:
     put_keys(client, "a/", 150)
-    with losing_answer(console, "copy_batch") as tunnel:
+    with losing_answer(console, "write_batch") as tunnel:
         visit(page, tunnel)
         preview_rename(page)
         press(page, "Rename 150 keys")
-        expect(groups(page).last).to_contain_text("Not done")
-        assert client.count(prefix("b/")) == 64
-        assert "Unknown, either all or none: 64 keys" in groups(page).first.inner_text()
+        expect(page.get_by_role("heading", name="Renamed 150 keys")).to_be_visible()
+        expect(groups(page)).to_have_count(0)
+        assert [kv.version for kv in client.range(prefix("b/"))] == [1] * 150
 
 
 @pytest.mark.parametrize("kind", ["text/plain", "application/json"])

@@ -16,7 +16,7 @@ from tests.system.release.browser.keys.test_past import go_to
 from tests.system.release.browser.steps import check_layouts, expect, open_page, press, visit
 
 
-def test_one_action_restores_a_deletion_in_parts(page: Page, console: Console, client: Client) -> None:
+def test_one_action_restores_a_large_deletion(page: Page, console: Console, client: Client) -> None:
     put_keys(client, "a/", 20)
     keys = sorted(put_keys(client, "b/", 12_000))
     client.delete(prefix("a/"))
@@ -26,7 +26,7 @@ def test_one_action_restores_a_deletion_in_parts(page: Page, console: Console, c
     box(page, "b/").check()
     press(page, "Delete…", "Next")
     expect(page.locator("dialog tbody tr").first).to_have_text(f"{keys[50]}vno keyDeleteCompare")
-    expect(page.locator("dialog")).to_contain_text("This takes 2 transactions")
+    expect(page.locator("dialog")).to_contain_text("This is one transaction")
     press(page, "Delete 12,000 keys", "Close")
     open_page(page, "Deleted keys")
     page.get_by_role("button", name="Restore the whole deletion…").first.click()
@@ -34,10 +34,35 @@ def test_one_action_restores_a_deletion_in_parts(page: Page, console: Console, c
     check_layouts(page)
     press(page, "Restore 12,000 keys", "Close")
     assert store(client) == before
-    expect(page.get_by_text("Exists again")).to_have_count(100)  # the list was read again
+    expect(page.get_by_text("Exists again")).to_have_count(50)  # the list was read again
     client.compact(client.put("c", "").revision)
     page.get_by_role("button", name="Restore the whole deletion…").first.click()
     expect(page.locator("dialog")).to_contain_text("A compaction has removed")
+
+
+def test_a_deletion_among_busy_keys_is_restored_without_those_of_others(page, console, client) -> None:
+    def delete_others(route: Route) -> None:
+        client.delete(prefix("revoked/"))
+        route.continue_()
+
+    keys = put_keys(client, "a/", 1000)
+    put_keys(client, "revoked/", 20)
+    visit(page, console)
+    press(page, "Select")
+    box(page, "a/").check()
+    press(page, "Delete…")
+    expect(page.locator("dialog")).to_contain_text("unless a client first writes")
+    for key in keys[503:700]:
+        client.put(key, "heartbeat")
+    page.route("**/write_batch", delete_others)
+    press(page, "Delete 1,000 keys")
+    expect(page.locator("dialog")).to_contain_text("took several transactions")
+    press(page, "Close")
+    page.reload()
+    open_page(page, "Deleted keys")
+    page.get_by_role("button", name="Restore the whole deletion…").first.click()
+    press(page, "Restore 803 keys", "Close")
+    assert list(store(client)) == keys
 
 
 def test_an_import_is_undone_at_once_or_later(
