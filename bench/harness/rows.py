@@ -217,6 +217,7 @@ PARTS: Final = (
         has_tls=True,
     ),
     Part("methods", _METHODS, methods.GRPC, isolates_rows=True),
+    Part("bulk", "Bulk work in other sizes", methods.BULK, isolates_rows=True),
     Part("other", _METHODS, methods.HTTP, has_one_port=True, isolates_rows=True),
     Part("membership", _METHODS, membership.ROWS, _THREE, LOOSE, reads_log=True, isolates_rows=True),
     Part("follower", _METHODS, methods.FOLLOWER, _THREE, isolates_rows=True),

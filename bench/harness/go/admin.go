@@ -23,20 +23,20 @@ var adminLoads = map[string]methodLoad{
 	"downgrade": {callers: 1, operation: func(c *caller, ctx context.Context) {
 		expectText(must(c.client.Downgrade(ctx, clientv3.DowngradeValidate, "3.6")).Version, "3.7")
 	}},
-	"hash-database": on20MB(func(c *caller, ctx context.Context) {
+	"hash-database": onStore(func(c *caller, ctx context.Context) {
 		expect("there is a hash", must(c.maintenance().Hash(ctx, &pb.HashRequest{})).Hash != 0, true)
 	}),
-	"hash-kv": on20MB(func(c *caller, ctx context.Context) {
+	"hash-kv": onStore(func(c *caller, ctx context.Context) {
 		c.put(ctx) // so that no earlier hash is valid
 		expect("the revision", must(c.maintenance().HashKV(ctx, &pb.HashKVRequest{})).HashRevision, c.revision)
 	}),
-	"snapshot": on20MB(func(c *caller, ctx context.Context) {
+	"snapshot": onStore(func(c *caller, ctx context.Context) {
 		size := must(io.Copy(io.Discard, must(c.client.SnapshotWithVersion(ctx)).Snapshot))
-		expect("the backup is larger than the values", size > 20_000_000, true)
+		expect("the backup is larger than the values", size > int64(*storedKeys)*int64(*storedBytes), true)
 	}),
-	"defragment": on20MB(func(c *caller, ctx context.Context) {
+	"defragment": onStore(func(c *caller, ctx context.Context) {
 		must(c.maintenance().Defragment(ctx, &pb.DefragmentRequest{}))
-		expectValues(must(c.client.Get(ctx, c.key)).Kvs, 1, 1000)
+		expectValues(must(c.client.Get(ctx, c.key)).Kvs, 1, *storedBytes)
 	}),
 	"login-first": {callers: 1, prepare: (*caller).resetPassword, isOnce: true,
 		operation: func(c *caller, _ context.Context) { c.login("app") }},
@@ -88,8 +88,8 @@ func (c *caller) maintenance() pb.MaintenanceClient {
 	return pb.NewMaintenanceClient(c.client.ActiveConnection())
 }
 
-func on20MB(request operation) methodLoad {
-	return methodLoad{callers: 1, keys: 20_000, bytes: 1000, operation: request}
+func onStore(request operation) methodLoad {
+	return methodLoad{callers: 1, isSized: true, operation: request}
 }
 
 func asRoot(request operation) methodLoad {

@@ -19,7 +19,7 @@ var kvLoads = map[string]methodLoad{
 	"list-keys":        {callers: 4, keys: 10_000, bytes: 256, operation: list(10_000, 10_000, 0, clientv3.WithKeysOnly())},
 	"list-count":       {callers: 4, keys: 10_000, bytes: 256, operation: list(10_000, 0, 0, clientv3.WithCountOnly())},
 	"list-pages":       {callers: 4, keys: 5000, bytes: 2000, prepare: (*caller).outdate, operation: (*caller).listPages},
-	"list-stream":      {callers: 4, keys: 10_000, bytes: 4000, operation: (*caller).listStream},
+	"list-stream":      {callers: 4, isSized: true, operation: (*caller).listStream},
 	"put-leased":       {callers: 100, prepare: (*caller).openSession, operation: putValue(500)},
 	"put-500kB":        {callers: 4, operation: putValue(500_000)},
 	"put-delete":       {callers: 100, operation: (*caller).putAndDelete},
@@ -77,7 +77,7 @@ func (c *caller) listStream(ctx context.Context) {
 		check(chunk.Err())
 		kvs = append(kvs, chunk.Kvs...)
 	}
-	expectValues(kvs, 10_000, 4000)
+	expectValues(kvs, *storedKeys, *storedBytes)
 }
 
 func putValue(bytes int) operation {
@@ -119,7 +119,7 @@ func (c *caller) putMany(ctx context.Context) {
 
 func (c *caller) writeVersions() {
 	for range 6 {
-		c.revision = fill(c.client, 10_000, 256)
+		c.revision = fill(c.client, *storedKeys, *storedBytes)
 	}
 }
 

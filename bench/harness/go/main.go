@@ -36,6 +36,9 @@ var (
 	count    = flag.Int("count", 0, "the number of operations or events")
 	methods  = flag.String("methods", "", "the gRPC methods that the load must call, separated by spaces")
 
+	storedKeys  = flag.Int("keys", 0, "the keys of a load that walks the store")
+	storedBytes = flag.Int("bytes", 0, "the size of their values")
+
 	ctx    = context.Background()
 	filler = strings.Repeat("v", 500_000)
 )

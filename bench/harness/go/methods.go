@@ -28,6 +28,7 @@ type methodLoad struct {
 	bytes     int           // the size of their values
 	prepare   func(*caller) // runs for each caller before the measurement
 	operation operation
+	isSized   bool // the flags give keys and bytes
 	isOnce    bool // the operation uses up what was prepared, so it has no warm-up and runs once in a turn
 }
 
@@ -57,6 +58,9 @@ func init() {
 
 func (m methodLoad) load() func() []time.Duration {
 	debug.SetGCPercent(400) // leaves more of the machine to the members
+	if m.isSized {
+		m.keys, m.bytes = *storedKeys, *storedBytes
+	}
 	clients, all := connect(min(m.callers, smallConnections), recordingCalls...), make([]*caller, m.callers)
 	prepare := func() {
 		revision := fill(clients[0], m.keys, m.bytes)
@@ -83,10 +87,14 @@ func storedKey(number int) string {
 
 // fill writes a multiple of 100 keys in scattered order, and returns the store's revision.
 func fill(client *clientv3.Client, keys, bytes int, options ...clientv3.OpOption) int64 {
-	spread(keys/100, 8, func(batch int) {
-		puts := make([]clientv3.Op, 100)
+	size := 100
+	if bytes > 10_000 {
+		size = 10 // a request has at most 1.5 MiB
+	}
+	spread(keys/size, 8, func(batch int) {
+		puts := make([]clientv3.Op, size)
 		for at := range puts {
-			puts[at] = clientv3.OpPut(storedKey((batch*100+at)*stride%keys), filler[:bytes], options...)
+			puts[at] = clientv3.OpPut(storedKey((batch*size+at)*stride%keys), filler[:bytes], options...)
 		}
 		must(client.Txn(ctx).Then(puts...).Commit())
 	})

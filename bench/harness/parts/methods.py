@@ -29,7 +29,24 @@ class Load:
     title: str
     unit: str = "µs"
     target: float = TARGET
+    keys: int = 0
+    value_bytes: int = 0
+    """The size of the store, for a load that walks it."""
 
+
+def _walk(name: str, method: str, title: str, target: float, keys: int, value_bytes: int) -> Load:
+    size = f"{value_bytes // 1000} kB" if value_bytes >= 1000 else f"{value_bytes} bytes"
+    return Load(name, method, f"{title} {keys:,} values of {size}", "ms", target, keys, value_bytes)
+
+
+_WALKS: Final = (
+    ("list-stream", "RangeStream", "a RangeStream of", 0.8, 10_000, 4000),
+    ("compact", "Compact", "compacting six versions of", 0.8, 10_000, 256),
+    ("hash-database", "Hash", "Hash of", TARGET, 20_000, 1000),
+    ("hash-kv", "HashKV", "HashKV of", 1.3, 20_000, 1000),
+    ("snapshot", "Snapshot", "a backup of", 0.8, 20_000, 1000),
+    ("defragment", "Defragment", "defragmenting", TARGET, 20_000, 1000),
+)
 
 _GRPC: Final = (
     Load("get-2kB", "Range", "a linearizable get of 2 kB"),
@@ -40,7 +57,6 @@ _GRPC: Final = (
     Load("list-keys", "Range", "listing 10,000 keys without values", "ms", 0.5),
     Load("list-count", "Range", "counting 10,000 keys"),
     Load("list-pages", "Range", "listing 5,000 values of 2 kB in pages, at a past revision", "ms"),
-    Load("list-stream", "RangeStream", "a RangeStream of 10,000 values of 4 kB", "ms", 0.6),
     Load("put-leased", "Put", "a put of 500 bytes with a lease"),
     Load("put-500kB", "Put", "a put of 500 kB", "ms"),
     Load("put-delete", "Put DeleteRange", "a put, and a delete that returns the value"),
@@ -48,7 +64,6 @@ _GRPC: Final = (
     Load("txn-swap", "Txn", "a compare-and-swap of 6 kB"),
     Load("txn-mixed", "Txn", "a transaction that lists 100 keys or puts one"),
     Load("txn-128", "Txn", "a transaction of 128 puts"),
-    Load("compact", "Compact", "compacting six versions of 10,000 keys", "ms"),
     Load("watch-create", "Watch", "creating a watch", target=0.5),
     Load("watch-cancel", "Watch", "creating and canceling a watch"),
     Load("watch-stream", "Watch", "opening and closing a stream with a watch"),
@@ -73,10 +88,7 @@ _GRPC: Final = (
     Load("status", "Status", "reading a member's status"),
     Load("alarm-list", "Alarm", "listing the alarms"),
     Load("downgrade", "Downgrade", "validating a downgrade"),
-    Load("hash-database", "Hash", "Hash of 20,000 values of 1 kB", "ms"),
-    Load("hash-kv", "HashKV", "HashKV of 20,000 values of 1 kB", "ms"),
-    Load("snapshot", "Snapshot", "a backup of 20,000 values of 1 kB", "ms"),
-    Load("defragment", "Defragment", "defragmenting 20,000 values of 1 kB", "ms"),
+    *(_walk(*walk) for walk in _WALKS),
     Load("login-first", "Authenticate", "a user's first login", "ms"),
     Load("login", "Authenticate", "a repeated login", "ms"),
     Load(
@@ -116,7 +128,8 @@ def _send(load: Load, bench: Bench) -> dict[str, float]:
     """Send a load to a follower, or to the only member. The CPU time is that of all members."""
     member = next((other for other in bench.cluster.members if other is not bench.member), bench.member)
     flags = "--settle", f"--duration={bench.sizes.method_seconds}s", f"--methods={load.methods}"
-    took = go_load.turn(bench, [member], load.name, *flags)
+    size = f"--keys={load.keys}", f"--bytes={load.value_bytes}"
+    took = go_load.turn(bench, [member], load.name, *flags, *size)
     can_ask = load.methods != "Authenticate"  # Status then needs a token
     if can_ask and bench.cluster.members != [member] and bench.cluster.wait_leader() is member:
         raise LoadError("the follower has become the leader")
@@ -142,6 +155,16 @@ GRPC: Final = tuple(map(_row, _GRPC))
 FOLLOWER: Final = tuple(
     _row(load, "follower-{}", "{}, through a follower") for load in _GRPC if load.name in _COMMON
 )
+BULK: Final = tuple(
+    _row(_walk(name, method, title, target, *size), f"{{}}-{variant}")
+    for name, method, title, target, keys, value_bytes in _WALKS
+    for variant, size in (
+        ("small", (keys, 50)),
+        ("large", (200, 100_000)),
+        ("many", (10 * keys, value_bytes)),
+    )
+)
+"""The loads that walk the store, with small and large values, and with ten times the keys."""
 HTTP: Final = (
     *map(_row, _HTTP),
     Row(
