@@ -111,7 +111,7 @@ def test_a_deletion_in_parts_is_restored_whole(console: Console, client: Client)
     with pytest.raises(RefusedCallError, match="must ascend"):
         restore(last=unrelated + 1)
     client.put("m/000", "again")
-    preview = restore(least="m/000", greatest="m/256")
+    preview = restore(selected=branches("m/"))
     assert preview.groups == {"restore": 255, "exists": 1}
     client.compact(unrelated)
     assert (preview.write(), client.count(EVERYTHING)) == (255, 258)

@@ -142,7 +142,7 @@ async def plan_import(call: PageCall) -> AsyncGenerator[Answer, None]:
 async def plan_restore(call: PageCall) -> AsyncGenerator[Answer, None]:
     """Yield the preview that restores the keys below ``prefix`` that revisions ``first`` to ``last`` deleted.
 
-    ``least`` and ``greatest`` are optional bounds of the keys. A key gets the value that it had last.
+    ``selected`` is optional, and narrows the keys. A key gets the value that it had last.
     """
     client, branch = call.client, call.data("prefix")
     first, last = max(call.revision("first"), 1), call.revision("last")
@@ -151,10 +151,10 @@ async def plan_restore(call: PageCall) -> AsyncGenerator[Answer, None]:
         raise ConsoleError("compacted", f"the values before revision {oldest} have been compacted")
     if not first <= last <= present:
         raise ConsoleError("invalid", f"the revisions must ascend, and the store's newest is {present}")
-    least, greatest = call.data("least", b""), call.data("greatest", b"")
+    selection = SelectedKeys(call) if "selected" in call else None
     by_revision: defaultdict[int, list[bytes]] = defaultdict(list)
     for key, revision in sorted((await deleted_keys(client, branch, first, last)).items()):
-        if least <= key <= (greatest or key):
+        if selection is None or key in selection:
             by_revision[revision].append(key)
 
     async def changes() -> AsyncIterator[_Planned]:

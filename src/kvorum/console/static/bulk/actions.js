@@ -10,7 +10,7 @@ import { ChangeDialog, problemBox, restoreDialog } from "./dialog.js";
 
 export function deleteKeys(selected, ondone) {
   const read = (limits, signal) => stream("plan_delete", { ...limits, selected }, signal);
-  new ChangeDialog({ kind: "delete", isReady: true, read }, ondone);
+  new ChangeDialog({ kind: "delete", isReady: true, read, selected }, ondone);
 }
 
 /** Make keys and branches as they were at a revision, as `kvorumctl revert` does. */
@@ -27,7 +27,7 @@ export function restoreDeletion(prefix, key, revision, ondone) {
   const overwrites = h("input", { type: "checkbox" });
   const read = (fields, signal) => {
     const span = { first: revisionIn(first.value), last: revisionIn(last.value) };
-    // The bounds of the keys leave out what other clients have deleted between the recorded parts.
+    // The recorded selection leaves out what other clients have deleted between the recorded parts.
     const bounds = span.first === known.first && span.last === known.last ? known : {};
     const more = { ...bounds, ...span, prefix, overwrites: overwrites.checked };
     return stream("plan_restore", { ...fields, ...more }, signal);

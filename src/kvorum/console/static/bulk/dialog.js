@@ -22,6 +22,7 @@ export const bulkWrites = new EventTarget();
  *     inputs            optional: the elements of the form
  *     isReady           whether the preview begins at once
  *     read(limits, signal)   yields the messages of the preview
+ *     selected          for a deletion: its rows
  *     notes()           optional: returns warnings for the preview
  */
 export class ChangeDialog {
@@ -193,11 +194,11 @@ export class ChangeDialog {
     done.keys += answer.written;
     done[done.hasDoubt ? "keys" : "found"] += answer.found;
     done.revision ??= batch.revision;
-    done.hasDoubt = false;
     done.isSplit ||= answer.is_split;
-    if (!answer.revision || !(done.isSplit || batches.length > 1)) return;
-    const [least, greatest] = [batches[0].first, batches[done.batches].last];
-    done.deletion = { first: done.revision + 1, last: answer.revision, least, greatest };
+    const mayHaveParts = done.isSplit || done.hasDoubt || batches.length > 1;
+    done.hasDoubt = false;
+    if (!answer.revision || !mayHaveParts) return;
+    done.deletion = { first: done.revision + 1, last: answer.revision, selected: this.#change.selected };
     recordDeletion(done.deletion);
   }
 

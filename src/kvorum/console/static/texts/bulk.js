@@ -94,7 +94,7 @@ export const texts = {
   doneByOthers: (count) => `Another client had already done this for ${keys(count)}.`,
   wasSplit:
     "Keys were changed or created here since the preview. They were spared, so the deletion took several transactions.",
-  deletedIn: ({ first, last }) => `The deletion is in the revisions ${first} to ${last}.`,
+  deletedIn: ({ first, last }) => `The transactions of this deletion are among the revisions ${first} to ${last}.`,
   howToUndo: (revision) => `To undo this later, show the keys as of revision ${revision}, and restore them.`,
   parts: { done: "Done", unknown: "Unknown", notDone: "Not done" },
   part: (title, count) => `${title}: ${keys(count)}`,

@@ -65,6 +65,29 @@ def test_a_deletion_among_busy_keys_is_restored_without_those_of_others(page, co
     assert list(store(client)) == keys
 
 
+def test_a_split_deletion_is_restored_whole_after_a_lost_response(page, console, client) -> None:
+    def lose_answer(route: Route) -> None:
+        route.fetch()
+        route.abort()
+
+    keys = put_keys(client, "e/", 300) + put_keys(client, "g/", 300)
+    put_keys(client, "f/", 20)
+    visit(page, console)
+    press(page, "Select")
+    box(page, "e/").check()
+    box(page, "g/").check()
+    press(page, "Delete…")
+    expect(page.locator("dialog")).to_contain_text("unless a client first writes")
+    client.delete(prefix("f/"))
+    client.put("e/new", "")
+    page.route("**/write_batch", lose_answer, times=1)
+    press(page, "Delete 600 keys", "Close")
+    open_page(page, "Deleted keys")
+    page.get_by_role("button", name="Restore the whole deletion…").first.click()
+    press(page, "Restore 600 keys", "Close")
+    assert set(store(client)) == {*keys, "e/new"}
+
+
 def test_an_import_is_undone_at_once_or_later(
     page: Page, console: Console, client: Client, tmp_path: Path
 ) -> None:
