@@ -94,7 +94,7 @@ class Watch(Blocking[AsyncWatch]):
     def request_progress(self) -> None:
         """Ask the member how far the watch has got. The response is an empty batch, and sets ``revision``.
 
-        A gRPC proxy does not ask the member.
+        etcd's gRPC proxy does not ask the member.
         etcd may ignore the request while the watch is behind. Before 3.4.25 and 3.5.8 it responds at once,
         and older events may still follow. So the watch does not resume from such a response.
         """

@@ -19,11 +19,11 @@ before. It changes the member only when that one fails.
 import asyncio
 import os
 import ssl
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any, Final, final
+from typing import Any, Final, TypeAlias, final
 
 from kvorum.client import limits
 from kvorum.client.address import Address, parse_address
@@ -64,6 +64,9 @@ _PROPOSAL_DROPPED: Final = "raft proposal dropped"
 no log. The call is repeated at the same member: a follower would forward it, and get no answer."""
 _EXCEEDED: Final = End(DEADLINE_EXCEEDED, "context deadline exceeded")
 """The end of a call at the client's own deadline."""
+
+Router: TypeAlias = Callable[[MemberConnection], Awaitable[MemberConnection]]
+"""Returns the connection for a call: the one that the pool has chosen, or a further one to its member."""
 
 
 @final
@@ -219,6 +222,7 @@ class MemberPool:
         timeout_seconds: float | None = None,
         repeatable: bool = False,
         endpoint: str | None = None,
+        route: Router | None = None,
     ) -> bytes:
         """Make a call with a single response.
 
@@ -229,6 +233,7 @@ class MemberPool:
             timeout_seconds: The longest time, or None for no limit.
             repeatable: Whether the call only reads, so that it may be retried on another member.
             endpoint: The member to call, or None for any.
+            route: May choose another connection to the member.
 
         Raises:
             EtcdError: The call was refused, or no member has answered in time.
@@ -245,6 +250,8 @@ class MemberPool:
                 await self._wait_for_checks(deadline)
             while connection is None or not connection.usable or not (repeatable or connection.is_alive()):
                 connection = await self._choose(endpoint, deadline)
+                if route is not None:
+                    connection = await route(connection)
             call = SingleCall(self.loop.create_future(), self._max_message_bytes)
             call.can_cancel = path != _TXN
             call.is_stream = path in _WAITING
@@ -365,6 +372,7 @@ class MemberPool:
         metadata: bytes = b"",
         timeout_seconds: float | None = None,
         endpoint: str | None = None,
+        route: Router | None = None,
     ) -> ClientStream:
         """Open a stream to a member. ``timeout_seconds`` is for the connection, not for the stream.
 
@@ -372,6 +380,8 @@ class MemberPool:
             EtcdError: No member responds in time.
         """
         connection = await self.reach(endpoint, timeout_seconds)
+        while route is not None and not (connection := await route(connection)).usable:
+            connection = await self.reach(endpoint, timeout_seconds)
         call = ClientStream(connection, self._max_message_bytes)
         if endpoint is None:
             call.on_error = self._stream_failed
@@ -390,7 +400,7 @@ class MemberPool:
     def avoid(self, connection: MemberConnection, *, lasting: bool = False) -> None:
         """Prefer other members for some seconds, and then until this one passes a health check."""
         for endpoint in self._endpoints:
-            if endpoint.connection is connection:
+            if endpoint.connection is (connection.main or connection):
                 endpoint.avoid_until = self.loop.time() + limits.AVOID_SECONDS
                 endpoint.has_lasting_error |= lasting
                 if not endpoint.suspect:

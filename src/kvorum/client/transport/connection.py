@@ -77,6 +77,8 @@ class MemberConnection(asyncio.Protocol):
     def __init__(self, address: Address, options: ConnectionOptions) -> None:
         self.address: Final = address
         self.engine: Final = ClientEngine()
+        self.main: MemberConnection | None = None
+        """The pool's connection to the same member, if this is a further one. Its failures count for both."""
         self.cluster_id: int | None = None
         """Set by ``clusters.py``: 0 if the other end does not reveal it, and None without an answer."""
         self._options: Final = options

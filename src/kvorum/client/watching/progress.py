@@ -87,6 +87,11 @@ def _received(stream: ClientStream) -> tuple[int, int]:
     return stream.responses, len(stream.body or b"")
 
 
+def is_reliable_version(version: str) -> bool:
+    """Return whether a release sends all earlier events before it responds to a progress request."""
+    return tuple(map(int, re.findall(r"\d{1,9}", version))) >= _FIRST_RELIABLE
+
+
 async def _is_reliable(session: "ClientSession", connection: MemberConnection) -> bool:
     if connection not in _RELIABLE:
         _RELIABLE[connection] = False
@@ -101,6 +106,5 @@ async def _is_reliable(session: "ClientSession", connection: MemberConnection) -
             del _RELIABLE[connection]
             return False
         else:
-            version = tuple(map(int, re.findall(r"\d{1,9}", status.version)))
-            _RELIABLE[connection] = version >= _FIRST_RELIABLE
+            _RELIABLE[connection] = is_reliable_version(status.version)
     return _RELIABLE[connection]
