@@ -1,4 +1,4 @@
-"""The proxies' sans-IO cores compared with simple models: cache, watch broadcasts, director, namespace."""
+"""The proxies' sans-IO cores compared with simple models: watch broadcasts, director, namespace."""
 
 import random
 from dataclasses import dataclass, field
@@ -11,10 +11,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from kvorum.client.namespace import Namespace
 from kvorum.proto import kv_pb2, rpc_pb2
 from kvorum.proxy.director import Director
-from kvorum.proxy.grpc.cache import RESPONSE_SECONDS, Cache, CacheEntry
 from kvorum.proxy.grpc.responses import SharedResponse
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
-from tests.support.counting.work import count_lines
 from tests.support.examples import examples
 
 pytestmark = pytest.mark.long
@@ -26,93 +24,6 @@ ENDS = [b"", b"\0", b"b", b"c", b"d", b"\xff" * 80]
 def holds(start: bytes, end: bytes, key: bytes) -> bool:
     """Return whether etcd's interval contains a key."""
     return key == start if not end else start <= key and (end == b"\0" or key < end)
-
-
-class CacheMachine(RuleBasedStateMachine):
-    """Reads and writes in any order. The model is a dict from which writes remove entries."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.cache = Cache(max_entries=8, max_bytes=20_000)
-        self.under_way: list[tuple[CacheEntry, rpc_pb2.RangeRequest]] = []
-        self.fresh: dict[bytes, tuple[rpc_pb2.RangeRequest, bytes]] = {}
-        self.spoiled: set[CacheEntry] = set()
-        self.count = 0
-
-    @rule(key=st.sampled_from(KEYS), end=st.sampled_from(ENDS), revision=st.sampled_from([0, 0, 5]))
-    def ask(self, key: bytes, end: bytes, revision: int) -> None:
-        request = rpc_pb2.RangeRequest(key=key, range_end=end, revision=revision)
-        name = request.SerializeToString()
-        kept = self.cache.get(name)
-        if kept is not None:
-            assert self.fresh[name][1] == kept, "older than a write"
-            return
-        self.under_way.append((self.cache.begin(name, request), request))
-
-    @precondition(lambda self: self.under_way)
-    @rule(at=st.integers(0, 100), good=st.booleans())
-    def answer(self, at: int, good: bool) -> None:
-        entry, request = self.under_way.pop(at % len(self.under_way))
-        if not good:
-            self.cache.drop(entry)
-            return
-        self.count += 1
-        body = str(self.count).encode()
-        self.cache.keep(entry, body)
-        if entry not in self.spoiled:
-            self.fresh[entry.name] = (request, body)
-
-    @rule(key=st.sampled_from(KEYS), end=st.sampled_from(ENDS))
-    def write(self, key: bytes, end: bytes) -> None:
-        self.cache.invalidate(key, end)
-        touched = [one for one in KEYS if holds(key, end, one)]
-        for name, (request, _) in list(self.fresh.items()):
-            if not request.revision and any(holds(request.key, request.range_end, one) for one in touched):
-                del self.fresh[name]
-        for entry, request in self.under_way:
-            if not request.revision and any(holds(request.key, request.range_end, one) for one in touched):
-                self.spoiled.add(entry)
-
-    @invariant()
-    def invariants_hold(self) -> None:
-        self.cache.check_invariants()
-
-
-CacheMachine.TestCase.settings = settings(max_examples=examples(60), stateful_step_count=30)
-TestCache = CacheMachine.TestCase
-
-
-def test_a_cache_is_bounded_in_number_and_bytes() -> None:
-    cache = Cache(max_entries=3, max_bytes=5000)
-    for at in range(5):
-        request = rpc_pb2.RangeRequest(key=b"%d" % at)
-        cache.keep(cache.begin(b"%d" % at, request), b"x")
-    assert [cache.get(b"%d" % at) for at in range(5)] == [None, None, b"x", b"x", b"x"]
-    cache.keep(cache.begin(b"big", rpc_pb2.RangeRequest(key=b"big")), b"x" * 3000)
-    cache.check_invariants()
-    assert cache.get(b"4") == b"x"
-    assert cache.get(b"2") is None
-
-
-@pytest.mark.interpreted
-def test_a_request_with_many_ranges_visits_each_entry_once() -> None:
-    cache = Cache()
-    for number in range(500):
-        request = rpc_pb2.RangeRequest(key=b"k%d" % number)
-        cache.keep(cache.begin(request.key, request), b"answer")
-    assert count_lines(cache.invalidate_each, [(b"a%d" % number, b"b") for number in range(500)]) < 50 * 500
-    cache.check_invariants()
-
-
-def test_a_member_checks_the_user_of_a_cached_read_again() -> None:
-    now = 0.0
-    cache = Cache(clock=lambda: now)
-    cache.keep(cache.begin(b"name", rpc_pb2.RangeRequest(key=b"k")), b"x")
-    now = RESPONSE_SECONDS
-    assert cache.get(b"name") == b"x"
-    now += 0.1
-    assert cache.get(b"name") is None
-    cache.check_invariants()
 
 
 @dataclass

@@ -324,16 +324,6 @@ def test_a_watch_from_a_future_revision_gets_no_progress(kvorums: Cluster, tmp_p
             assert (refused.canceled, refused.cancel_reason) == (True, errors.ERR_COMPACTED.message)
 
 
-def test_a_watch_of_a_compacted_revision_is_cancelled(kvorums: Cluster, tmp_path: Path) -> None:
-    with grpc_proxy(kvorum(), tmp_path, endpoints(kvorums)) as address, Client(address) as client:
-        client.put(b"old", b"1")
-        revision = client.put(b"old", b"2").header.revision
-        client.compact(revision)
-        with watching(address, {"key": b"old", "start_revision": 1}) as answers:
-            told = next(answers)
-            assert (told.canceled, told.compact_revision, told.watch_id) == (True, revision, 0)
-
-
 def test_a_slow_client_loses_no_event_and_delays_no_other(kvorums: Cluster, tmp_path: Path) -> None:
     with grpc_proxy(kvorum(), tmp_path, endpoints(kvorums)) as address, Client(address) as client:
         value = b"x" * 200_000
@@ -343,34 +333,6 @@ def test_a_slow_client_loses_no_event_and_delays_no_other(kvorums: Cluster, tmp_
                 revisions.append(client.put(b"big", value).header.revision)
                 assert [one[2] for one in take(fast, 1)] == revisions[-1:]
             assert [one[2] for one in take(slow, 40)] == revisions
-
-
-def test_keep_alives_are_merged(kvorums: Cluster, tmp_path: Path) -> None:
-    """Fifty clients that renew one lease cause only a few renewals at the members."""
-
-    def renewals() -> int:
-        name = 'grpc_server_msg_received_total{grpc_method="LeaseKeepAlive"'
-        pages = [ask(f"{member.url}/metrics")[1].decode() for member in kvorums.members]
-        return sum(
-            int(line.split()[-1]) for page in pages for line in page.splitlines() if line.startswith(name)
-        )
-
-    with grpc_proxy(kvorum(), tmp_path, endpoints(kvorums)) as address, Client(address) as client:
-        lease = client.grant(60).ID
-        before = renewals()
-        request = pb.LeaseKeepAliveRequest(ID=lease).SerializeToString()
-        method = client.channel.stream_stream("/etcdserverpb.Lease/LeaseKeepAlive")
-        answered = []
-        for call in [method(iter([request] * 4), timeout=20) for _ in range(50)]:
-            answered += [pb.LeaseKeepAliveResponse.FromString(answer).TTL for answer in call]
-        assert len(answered) == 200
-        assert set(answered) <= {59, 60}
-        assert renewals() - before < 20
-        gone = next(iter(method(iter([pb.LeaseKeepAliveRequest(ID=4711).SerializeToString()]), timeout=20)))
-        assert pb.LeaseKeepAliveResponse.FromString(gone).TTL == 0
-        assert pb.LeaseKeepAliveResponse.FromString(next(method(iter([request]), timeout=20))).TTL
-        client.revoke(lease)
-        assert not pb.LeaseKeepAliveResponse.FromString(next(method(iter([request]), timeout=20))).TTL
 
 
 def test_thousands_of_clients_renew_a_lease_each(kvorums: Cluster, tmp_path: Path) -> None:
@@ -419,23 +381,6 @@ def test_a_namespace_hides_its_prefix(kvorums: Cluster, tmp_path: Path, program:
         assert list(client.time_to_live(lease, keys=True).keys) == [b"leased"]
         assert member.get(space + b"leased") == b""
         assert client.get(b"outside") is None
-
-
-def test_serializable_reads_come_from_the_cache(kvorums: Cluster, tmp_path: Path) -> None:
-    with grpc_proxy(kvorum(), tmp_path, endpoints(kvorums)) as address, Client(address) as client:
-        client.put(b"kept", b"1")
-        assert client.get(b"kept") == b"1"  # a linearizable read, whose response is cached
-        for _ in range(5):
-            assert client.get(b"kept", serializable=True) == b"1"
-        page = ask(f"http://{address}/proxy/metrics")[1].decode()
-        assert "etcd_grpc_proxy_cache_hits_total 5\n" in page
-        assert "etcd_grpc_proxy_cache_misses_total 0\n" in page
-        assert client.get(b"kept", serializable=True, revision=-1) == b"1"
-        client.txn(success=[op_put(b"kept", b"2")])
-        assert client.get(b"kept", serializable=True, revision=-1) == b"2"
-        assert client.get(b"kept", serializable=True) == b"2"
-        client.delete(b"ke", b"kf")
-        assert client.get(b"kept", serializable=True) is None
 
 
 def test_proxies_register_and_find_each_other(kvorums: Cluster, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""``--experimental-leasing-prefix`` with a member whose responses and events arrive at unusual moments."""
+"""The v3 proxy with a member whose responses and events arrive at unusual moments."""
 
 import queue
 import threading
@@ -38,6 +38,7 @@ class SlowMember:
         unary, stream = grpc.unary_unary_rpc_method_handler, grpc.stream_stream_rpc_method_handler
         self._add("KV", "Txn", unary, self._txn, pb.TxnRequest)
         self._add("KV", "Range", unary, self._range, pb.RangeRequest)
+        self._add("KV", "Put", unary, self._put, pb.PutRequest)
         self._add("Lease", "LeaseGrant", unary, self._grant, pb.LeaseGrantRequest)
         self._add("Watch", "Watch", stream, self._watch, pb.WatchRequest)
         self.endpoint: Final = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
@@ -75,8 +76,12 @@ class SlowMember:
     def _grant(self, _: pb.LeaseGrantRequest, __: object) -> pb.LeaseGrantResponse:
         return pb.LeaseGrantResponse(ID=7, TTL=60)
 
+    def _put(self, _: pb.PutRequest, __: object) -> pb.PutResponse:
+        self.release.set()
+        return pb.PutResponse(header=pb.ResponseHeader(cluster_id=1, revision=10))
+
     def _range(self, request: pb.RangeRequest, _: object) -> pb.RangeResponse:
-        value = b"new" if self.release.is_set() else b"old"
+        value = b"new" if self.release.is_set() and not request.serializable else b"old"
         return pb.RangeResponse(kvs=[KeyValue(key=request.key, value=value)], count=1)
 
     def _txn(self, request: pb.TxnRequest, _: object) -> pb.TxnResponse:
@@ -123,6 +128,17 @@ def test_a_late_answer_does_not_make_the_proxy_an_owner(tmp_path: Path, is_delet
         member.release.set()
         reading.result()
         assert client.get(b"k") == b"new"
+
+
+def test_a_client_reads_its_own_write_from_a_member_that_lags(tmp_path: Path) -> None:
+    """Unlike a client of members, it cannot know that the proxy has moved to another one."""
+    with (
+        SlowMember() as member,
+        grpc_proxy(kvorum(), tmp_path, member.endpoint) as address,
+        Client(address) as client,
+    ):
+        client.put(b"k", b"new")
+        assert client.get(b"k", serializable=True) == b"new"
 
 
 def test_a_reopened_watch_misses_no_event(tmp_path: Path) -> None:

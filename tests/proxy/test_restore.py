@@ -15,7 +15,7 @@ from tests.proxy.support import WAIT_SECONDS, grpc_proxy
 from tests.support.process import Member, kvorum
 
 
-def test_a_revision_that_goes_back_resets_watches_and_cache(tmp_path: Path) -> None:
+def test_a_revision_that_goes_back_ends_the_watches(tmp_path: Path) -> None:
     with (
         Member(kvorum(), tmp_path / "member") as member,
         grpc_proxy(kvorum(), tmp_path, member.endpoint) as address,

@@ -12,6 +12,7 @@ import grpc
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from kvorum.errors import ERR_PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb
 from tests.proxy.support import PROGRAMS, ask, gateway, grpc_proxy, http_proxy
 from tests.support import peers
@@ -96,7 +97,7 @@ def test_the_v3_proxy(authority: Authority, tmp_path: Path) -> None:
                 refused = ctl.run(*as_user, "put", "theirs", "1", check=False)
                 assert "permission denied" in refused.stderr
                 if at == 0:
-                    assert refused_watch(address, authority) == "etcdserver: permission denied"
+                    assert refused_watch(address, authority) == ERR_PERMISSION_DENIED().go_text()
                     # etcd's proxy returns cached responses to every user
                     nobody = ctl.run(*tls, "get", "mine", "--consistency=s", check=False)
                     assert nobody.stdout == ""

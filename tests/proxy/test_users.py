@@ -51,6 +51,18 @@ def test_leases_are_renewed_with_the_permissions_of_the_client(users: Users) -> 
         users.anonymous.keep_alive(2)
 
 
+def test_a_serializable_read_is_refused_as_soon_as_the_permission_is_lost(users: Users) -> None:
+    root = users.log_in("root")
+    root.auth("UserAdd", name="bob", password="bob")
+    root.auth("UserGrantRole", user="bob", role="a")
+    token = root.auth("Authenticate", name="bob", password="bob").token
+    bob = users.with_metadata("token", token)
+    bob.range(b"a", serializable=True)
+    root.auth("UserRevokeRole", name="bob", role="a")
+    with refused_with(errors.ERR_PERMISSION_DENIED()):
+        bob.range(b"a", serializable=True)
+
+
 @pytest.mark.parametrize("field", ["token", "authorization"])
 def test_a_watch_gets_events_with_either_field_for_the_token(users: Users, field: str) -> None:
     alice = users.log_in("alice")

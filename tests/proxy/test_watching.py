@@ -11,7 +11,6 @@ from kvorum.client.namespace import Namespace
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.proxy.grpc.cache import Cache
 from kvorum.proxy.grpc.history import SeenHistory
 from kvorum.proxy.grpc.leader import Leader
 from kvorum.proxy.grpc.upstream import Upstream
@@ -44,8 +43,6 @@ class SilentStream:
 class SimulatedMember:
     """A member whose store is at revision 5, and which can do something before it answers a read."""
 
-    latest_revision = 0
-
     def __init__(self) -> None:
         self.history: Final = SeenHistory()
         self.has_confirmed: Final = asyncio.Event()
@@ -56,8 +53,12 @@ class SimulatedMember:
         self.before_answer()
         return pb.RangeResponse(header=pb.ResponseHeader(revision=5)).SerializeToString()
 
+    async def has_reliable_progress(self, *_: object) -> bool:
+        """It is an old release."""
+        return False
+
     @asynccontextmanager
-    async def stream(self, *_: object) -> AsyncIterator[SilentStream]:
+    async def watch_stream(self, *_: object) -> AsyncIterator[SilentStream]:
         """Open a watch stream."""
         yield SilentStream(self.has_confirmed)
 
@@ -116,9 +117,7 @@ class Scenario:
     def __init__(self) -> None:
         self.member: Final = SimulatedMember()
         upstream = cast(Upstream, self.member)
-        self.proxy: Final = WatchProxy(
-            upstream, Leader(upstream), Namespace(b""), Cache(), GrpcProxyMetrics()
-        )
+        self.proxy: Final = WatchProxy(upstream, Leader(upstream), Namespace(b""), GrpcProxyMetrics())
         self._tasks: Final[list[asyncio.Task[None]]] = []
 
     async def watch(self, call: SimulatedCall, start_revision: int = 0) -> None:
@@ -221,7 +220,7 @@ def test_progress_is_not_behind_the_start_of_a_watch() -> None:
         older, newer = SimulatedCall(), SimulatedCall()
         async with Scenario() as scenario:
             await scenario.watch(older)
-            scenario.member.latest_revision = 9
+            scenario.member.history.written_revision = 9
             await scenario.watch(newer, start_revision=9)
             newer.answered.clear()
             newer.requests.put_nowait(pb.WatchRequest(progress_request={}).SerializeToString())

@@ -98,9 +98,6 @@ def _proxy_shares(bench: Bench) -> dict[str, Sample]:
             "proxy-get": used.per_request(load.requests, pid),
             "leader-proxied": used.per_request(load.requests, bench.member.pid),
         }
-        used = CpuTime(pid)
-        checked.read(bench, load, messages.get(0, serializable=True), url)
-        shares["proxy-cached"] = used.per_request(load.requests)
     return {name: Sample(value) for name, value in shares.items()}
 
 
@@ -114,7 +111,6 @@ SHARES: Final = tuple(
         ("leader-confirm", "CPU time of the leader: a linearizable get sent to a follower", _member_shares),
         ("proxy-get", "CPU time of a gRPC proxy: a linearizable get", _proxy_shares),
         ("leader-proxied", "CPU time of the leader: a linearizable get from a proxy", _proxy_shares),
-        ("proxy-cached", "CPU time of a gRPC proxy: a cached serializable get", _proxy_shares),
     )
 )
 """The CPU time of one process for a request, with 1,024 requests in flight."""

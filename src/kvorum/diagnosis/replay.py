@@ -9,7 +9,7 @@ A member does not say when a watch has caught up. Two signs replace that:
   It cancels a watch with a negative revision, the *probe*, in its next round. So probes count the rounds.
   Kvorum and recent releases of etcd refuse a probe at once.
 
-A gRPC proxy gives neither sign, so the read fails there unless the last revision has an event.
+etcd's gRPC proxy gives neither sign, so the read fails there unless the last revision has an event.
 ``AsyncWatch`` cannot send probes, and it would make an object of each of a million events.
 """
 
@@ -43,8 +43,8 @@ _IDLE_TIMEOUTS: Final = 6
 """How long a watch may have neither an event nor an end, as a multiple of the client's timeout. A member may
 search a long history for that time."""
 _NO_END: Final = (
-    "the endpoint has not confirmed that it has sent all changes; a gRPC proxy cannot do that, so use the"
-    " endpoint of a member, or a longer timeout if the history is very long"
+    "the endpoint has not confirmed that it has sent all changes; etcd's gRPC proxy cannot do that, so use"
+    " the endpoint of a member, or a longer timeout if the history is very long"
 )
 
 

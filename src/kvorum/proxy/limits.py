@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from kvorum.base.limits import GRPC_OVERHEAD_BYTES, MAX_REQUEST_BYTES
+
 # --- TCP gateway --------------------------------------------------------------------------------------------
 GATEWAY_CONNECT_SECONDS: Final = 5.0
 """Longest wait for a connection to an endpoint behind the gateway (etcd: the kernel's timeout, two
@@ -25,22 +27,16 @@ PROXY_RETRY_SECONDS: Final = 0.2
 """Pause before a proxy retries the request of a client that waits for events (etcd's grpc-proxy: 0.1)."""
 PROXY_GRACE_SECONDS: Final = 1.0
 """How long calls may continue after a proxy was asked to stop (etcd's proxies end at once)."""
-PROXY_CACHE_ENTRIES: Final = 2048
-"""Responses that a grpc-proxy caches (etcd ``cache/store.go``: ``DefaultMaxEntries``)."""
-PROXY_CACHE_BYTES: Final = 64 * 1024 * 1024
-"""Size of those responses (etcd: no bound)."""
-PROXY_CACHE_OVERHEAD_BYTES: Final = 512
-"""Memory that a cache entry needs besides its bytes."""
-PROXY_REQUEST_BYTES: Final = 4 * 1024 * 1024
-"""Longest request that a grpc-proxy accepts (gRPC's default, which etcd's proxy does not change)."""
+PROXY_REQUEST_BYTES: Final = MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES
+"""The default of ``--max-send-bytes``: the longest message that a member reads by default (etcd: 1.5 MiB)."""
+PROXY_LENT_CONNECTIONS: Final = 8
+"""Connections to its member that a grpc-proxy lends to one client each (etcd: all share one)."""
+PROXY_PROGRESS_SECONDS: Final = 0.5
+"""How long a grpc-proxy waits for a member's progress. A member may ignore the request for it."""
 PROXY_STREAM_RETRY_SECONDS: Final = 0.1
 """Pause between two attempts to open a stream to members (etcd ``leader.go``: ``retryPerSecond``)."""
-PROXY_RENEWAL_SHARE_SECONDS: Final = 0.5
-"""A lease renewed less than this long ago is not renewed again. The client gets the earlier TTL minus 1."""
 PROXY_SYNC_SECONDS: Final = 5.0
 """How long a grpc-proxy waits for the list of members (etcd ``client/v3/client.go``: autoSync)."""
-PROXY_RENEWALS: Final = 100_000
-"""Leases whose renewal a grpc-proxy has started or remembers."""
 PROXY_LEASED_KEYS: Final = 4096
 """Keys that a grpc-proxy owns for local reads (``--experimental-leasing-prefix``; etcd: no bound)."""
 PROXY_LEASED_RESPONSE_BYTES: Final = 16 * 1024

@@ -38,12 +38,10 @@ class HttpProxyMetrics:
 class GrpcProxyMetrics:
     """Counters of the v3 proxy."""
 
-    __slots__ = ("cache_hits", "cache_keys", "cache_misses", "events_shared", "watchers_shared")
+    __slots__ = ("events_shared", "serializable_reads", "watchers_shared")
 
     def __init__(self) -> None:
-        self.cache_hits = 0
-        self.cache_keys = 0
-        self.cache_misses = 0
+        self.serializable_reads = 0
         self.events_shared = 0
         """Events sent to further clients after the first one."""
         self.watchers_shared = 0
@@ -51,9 +49,9 @@ class GrpcProxyMetrics:
 
     def bind(self, metrics: Metrics) -> None:
         """Expose the counters as metrics."""
-        metrics.bind("etcd_grpc_proxy_cache_hits_total", lambda: self.cache_hits)
-        metrics.bind("etcd_grpc_proxy_cache_keys_total", lambda: self.cache_keys)
-        metrics.bind("etcd_grpc_proxy_cache_misses_total", lambda: self.cache_misses)
+        metrics.bind("etcd_grpc_proxy_cache_hits_total", lambda: 0)
+        metrics.bind("etcd_grpc_proxy_cache_keys_total", lambda: 0)
+        metrics.bind("etcd_grpc_proxy_cache_misses_total", lambda: self.serializable_reads)
         metrics.bind("etcd_grpc_proxy_events_coalescing_total", lambda: self.events_shared)
         metrics.bind("etcd_grpc_proxy_watchers_coalescing_total", lambda: self.watchers_shared)
 

@@ -209,7 +209,7 @@ def test_rows_are_chosen_by_their_name_or_their_part() -> None:
 @pytest.mark.slow
 def test_three_members_are_loaded_and_lose_their_leader(tmp_path: Path) -> None:
     peers.program("h2load")
-    wanted = ["leader-put", "follower-get", "proxy-cached", "kill-leader"]
+    wanted = ["leader-put", "follower-get", "proxy-get", "kill-leader"]
     samples = measured(wanted, servers.etcd(), replace(QUICK, many=2000), tmp_path)
     assert [name for name, sample in samples.items() if sample.value > 0] == wanted
     assert 50 < samples["kill-leader"].value < 60_000

@@ -1,7 +1,6 @@
 """Leases over gRPC: limits, renewal, expiry, restarts, and the cost of many leases."""
 
 import time
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -30,18 +29,6 @@ CLOCK_ERROR: Final = 0.01
 def is_rest_of(ttl: int, remaining: int, began: float) -> bool:
     """Return whether a TTL that started after ``began`` can have this much left, rounded down."""
     return int(ttl - (time.monotonic() - began) - CLOCK_ERROR) <= remaining < ttl
-
-
-@pytest.fixture(scope="module")
-def member(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
-    with Member(process.kvorum(), tmp_path_factory.mktemp("lease") / "m.etcd") as member:
-        yield member
-
-
-@pytest.fixture
-def client(member: Member) -> Iterator[Client]:
-    with Client(member.endpoint) as client:
-        yield client
 
 
 # --- requests ---------------------------------------------------------------------------------------------
@@ -137,7 +124,10 @@ def test_no_space_for_a_lease(start_member: StartMember) -> None:
 def test_a_lease_expires_but_not_before_its_ttl(client: Client) -> None:
     began = time.monotonic()
     lease = client.grant(MINIMUM_TTL).ID
+    client.put(b"expires", b"", lease=lease)
+    client.get(b"expires", serializable=True)
     wait_until(lambda: lease not in client.leases(), "the expiry")
+    assert client.get(b"expires", serializable=True) is None
     assert time.monotonic() - began > MINIMUM_TTL - CLOCK_ERROR
 
 
@@ -178,6 +168,7 @@ def test_many_keepalives_are_answered_in_order(client: Client) -> None:
 # --- over restarts ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("via", ["member"], indirect=True)
 def test_a_restart_keeps_leases_and_their_keys(member: Member) -> None:
     with Client(member.endpoint) as client:
         lease = client.grant(1000).ID
@@ -252,8 +243,8 @@ def test_thousands_of_expiring_leases_do_not_block_puts(tmp_path: Path) -> None:
 # --- etcdctl ----------------------------------------------------------------------------------------------
 
 
-def test_etcdctl(member: Member) -> None:
-    tool = Etcdctl(member.endpoint)
+def test_etcdctl(endpoint: str) -> None:
+    tool = Etcdctl(endpoint)
     granted = tool.run("lease", "grant", "500").stdout.split()
     lease = granted[1]
     assert granted == ["lease", lease, "granted", "with", "TTL(500s)"]

@@ -5,7 +5,6 @@ streams.
 """
 
 import asyncio
-from collections.abc import Iterator
 from contextlib import ExitStack
 from itertools import pairwise
 from pathlib import Path
@@ -25,19 +24,8 @@ from tests.support.process import Member
 from tests.support.waiting import wait_until
 
 LEADER = (("hasleader", "true"),)
-
-
-@pytest.fixture(scope="module")
-def member(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
-    flags = ["--watch-progress-notify-interval=100ms"]
-    with Member(process.kvorum(), tmp_path_factory.mktemp("watch") / "m.etcd", flags=flags) as member:
-        yield member
-
-
-@pytest.fixture
-def client(member: Member) -> Iterator[Client]:
-    with Client(member.endpoint) as client:
-        yield client
+FLAGS = ["--watch-progress-notify-interval=100ms"]
+ONLY_AT_A_MEMBER = pytest.mark.parametrize("via", ["member"], indirect=True)
 
 
 def test_create_and_cancel(client: Client) -> None:
@@ -69,6 +57,7 @@ def test_refused_requests(client: Client) -> None:
             refused = watch.create(b"b", range_end)
             assert (refused.watch_id, refused.canceled) == (-1, True)
             assert refused.cancel_reason == "mvcc: watcher range is empty"
+        assert watch.create(b"b").watch_id == 0
         assert watch.create(b"b", watch_id=5).watch_id == 5
         twice = watch.create(b"b", watch_id=5)
         assert (twice.watch_id, twice.canceled) == (-1, True)
@@ -111,6 +100,7 @@ def test_watches_of_many_small_streams_do_not_end_in_one_turn(tmp_path: Path) ->
         inside.run(end_calls())
 
 
+@ONLY_AT_A_MEMBER
 def test_cancelled_streams_leave_no_watchers(member: Member, client: Client) -> None:
     with WatchCall(client) as other:
         other.create(b"leave/other")
@@ -199,6 +189,16 @@ def test_idle_watches_get_progress_responses(client: Client) -> None:
             assert told.header.revision >= revision
 
 
+@pytest.mark.parametrize("from_now", [True, False])
+def test_progress_reaches_the_writes_of_other_keys(member: Member, client: Client, from_now: bool) -> None:
+    """Kubernetes waits for that before it serves a consistent list from its cache."""
+    with Client(member.endpoint) as other, WatchCall(client) as watch:
+        first = other.put(b"elsewhere", b"").header.revision
+        watch.create(b"quiet", start_revision=0 if from_now else first)
+        revision = other.put(b"elsewhere", b"").header.revision
+        wait_until(lambda: watch.nothing_before_progress().header.revision == revision, "the progress")
+
+
 def test_events_of_many_streams_on_one_connection(client: Client) -> None:
     watches = [WatchCall(client) for _ in range(200)]
     try:
@@ -262,6 +262,7 @@ def test_an_event_reaches_many_connections_in_several_turns(
 
 
 @pytest.mark.slow
+@ONLY_AT_A_MEMBER
 def test_a_slow_client_costs_only_its_queue_and_delays_nobody_else(member: Member, client: Client) -> None:
     """It misses sixteen times its queue while others get all events at once. Then it gets all of them."""
     size, count = 256 * 1024, 256

@@ -6,7 +6,7 @@ tests' names contain their seeds.
 
 import random
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
@@ -25,20 +25,8 @@ pytestmark = pytest.mark.long
 TRANSACTIONS: Final = 400
 Change = tuple[int, bytes, bool]
 """Revision, key, and whether it was deleted."""
-
-
-@pytest.fixture(scope="module")
-def member(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
-    """A member that sends progress responses ten times a second, set by the flag's older name."""
-    flags = ["--experimental-watch-progress-notify-interval=100ms"]
-    with Member(process.kvorum(), tmp_path_factory.mktemp("watch") / "m.etcd", flags=flags) as member:
-        yield member
-
-
-@pytest.fixture
-def client(member: Member) -> Iterator[Client]:
-    with Client(member.endpoint) as client:
-        yield client
+FLAGS: Final = ["--experimental-watch-progress-notify-interval=100ms"]
+"""Ten progress responses a second, set by the flag's older name."""
 
 
 def end_of(prefix: bytes) -> bytes:

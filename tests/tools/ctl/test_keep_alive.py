@@ -7,8 +7,6 @@ import grpc
 import pytest
 
 from kvorum.proto import rpc_pb2 as pb
-from tests.proxy.support import grpc_proxy
-from tests.support.process import kvorum
 
 pytestmark = pytest.mark.long
 
@@ -55,14 +53,3 @@ def test_a_refusal_that_lasts_until_the_expiry_is_reported(kvorumctl):
         done = kvorumctl("--endpoints", endpoint, "lease", "keep-alive", "1")
     assert done.status != 0
     assert "refused for good" in done.error[0]
-
-
-def test_the_proxy_repeats_a_renewal(tmp_path):
-    with (
-        member_that_answers(NOT_PRIMARY, 9) as endpoint,
-        grpc_proxy(kvorum(), tmp_path, endpoint) as proxy,
-        grpc.insecure_channel(proxy) as channel,
-    ):
-        renew = channel.stream_stream("/etcdserverpb.Lease/LeaseKeepAlive")
-        responses = renew(iter([pb.LeaseKeepAliveRequest(ID=1).SerializeToString()]), timeout=30)
-        assert pb.LeaseKeepAliveResponse.FromString(next(responses)).TTL == 9

@@ -255,15 +255,22 @@ def test_each_command_that_etcdctl_lacks_has_a_case():
     assert {command.name for command in COMMANDS if not command.is_legacy} - of_etcdctl == set(CASES)
 
 
-def test_history_through_a_proxy_ends_with_the_cause(kvorum, kvorumctl, tmp_path, monkeypatch):
-    monkeypatch.setattr("kvorum.diagnosis.replay._IDLE_TIMEOUTS", 0.02)
+@pytest.mark.parametrize("proxy", ["kvorum", "etcd37"])
+def test_history_through_a_proxy_is_whole_or_ends_with_the_cause(
+    kvorum, kvorumctl, tmp_path, monkeypatch, proxy
+):
+    if proxy != "kvorum":
+        monkeypatch.setattr("kvorum.diagnosis.replay._IDLE_TIMEOUTS", 0.02)
     with Client(kvorum.endpoint) as client:
         client.put("k", "v")
         client.put("other", "v")
-    with grpc_proxy(process.kvorum(), tmp_path, kvorum.endpoint) as endpoint:
+    with grpc_proxy(getattr(process, proxy)(), tmp_path, kvorum.endpoint) as endpoint:
         done = kvorumctl("--endpoints", endpoint, "--command-timeout=60s", "history", "k")
-    assert done.status == 1
-    assert "a gRPC proxy cannot" in done.error[-1]
+    if proxy == "kvorum":
+        assert done == kvorumctl("--endpoints", kvorum.endpoint, "history", "k")
+    else:
+        assert done.status == 1
+        assert "gRPC proxy cannot" in done.error[-1]
 
 
 def test_a_result_that_lacks_members_is_an_error(kvorumctl, tmp_path):

@@ -1,15 +1,15 @@
-"""The v3 proxy: serves many clients with few calls to the members.
+"""The v3 proxy: serves many clients with few connections to the members.
 
 | module | content |
 |---|---|
 | ``flags``, ``proxy`` | the command ``kvorum grpc-proxy start`` |
 | ``connections``, ``upstream`` | connections and calls to members |
+| ``routes`` | the connection of each call, so that clients take turns |
 | ``service`` | all methods, and how each one is forwarded |
 | ``passthrough`` | methods forwarded without changes |
-| ``kv``, ``cache`` | the KV service, and cached responses to ranges |
+| ``kv`` | the KV service |
 | ``watching``, ``responses`` | the Watch service: streams of clients |
 | ``watch_broadcast``, ``upstream_watches`` | watches at the members, shared by many clients |
-| ``keepalive`` | lease renewals, shared by many clients |
 | ``proxy_lease`` | a lease of the proxy itself |
 | ``leasing`` | keys that the proxy owns, and reads locally |
 | ``leader`` | whether the cluster has a leader |
@@ -19,5 +19,6 @@
 
 Towards clients it uses the members' own server (``rpc``), towards members the client library (``client``).
 ``client.namespace`` implements ``--namespace``. Locks, elections and users have no prefix, as in etcd.
-Deliberately missing: users and passwords (tokens are forwarded).
+Deliberately missing: users and passwords (tokens are forwarded), and etcd's cache and combined renewals,
+which would answer for keys and leases that no longer exist.
 """

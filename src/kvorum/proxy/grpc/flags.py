@@ -3,6 +3,7 @@
 from typing import Final
 
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
+from kvorum.proxy.limits import PROXY_REQUEST_BYTES
 
 _MAX_INT32: Final = 2**31 - 1
 
@@ -19,7 +20,7 @@ _FLAGS: Final = (
     Flag("namespace", STRING, "", "Prefix of all keys, which clients do not see."),
     Flag("enable-pprof", BOOL, "false", "No effect: profiles are not supported yet."),
     Flag("data-dir", STRING, "default.proxy", "Where --auto-tls keeps its certificate."),
-    Flag("max-send-bytes", INT, str(3 * 512 * 1024), "Largest request forwarded, in bytes."),
+    Flag("max-send-bytes", INT, str(PROXY_REQUEST_BYTES), "Largest request forwarded, in bytes."),
     Flag("max-recv-bytes", INT, str(_MAX_INT32), "Largest response accepted from a member, in bytes."),
     Flag("grpc-keepalive-min-time", DURATION, "5s", "Clients that ping more often are disconnected."),
     Flag("grpc-keepalive-interval", DURATION, "2h0m0s", "Time between pings to clients (0: none)."),

@@ -19,15 +19,21 @@ class SeenHistory:
 
     def __init__(self) -> None:
         self.cluster_id = self.revision = self.restores = 0
+        self.written_revision = 0
+        """The highest revision in a response to a call that may have changed keys."""
         self.on_restore: Final[list[Callable[[rpc_pb2.ResponseHeader], None]]] = []
 
-    def note(self, header: rpc_pb2.ResponseHeader, *, has_gone_back: bool = False) -> None:
+    def note(
+        self, header: rpc_pb2.ResponseHeader, *, has_gone_back: bool = False, is_write: bool = False
+    ) -> None:
         """Record the header of a response, and call ``on_restore`` if it is from another history."""
         if not header.cluster_id:
             return
         is_restored = has_gone_back or self.cluster_id not in (0, header.cluster_id)
         self.cluster_id = header.cluster_id
         self.revision = header.revision if is_restored else max(self.revision, header.revision)
+        if is_write or is_restored:
+            self.written_revision = max(0 if is_restored else self.written_revision, header.revision)
         if is_restored:
             self.restores += 1
             for callback in self.on_restore:

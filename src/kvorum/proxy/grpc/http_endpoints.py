@@ -17,8 +17,7 @@ from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.proto import rpc_pb2
-from kvorum.proxy.grpc.leader import WATCH
-from kvorum.proxy.grpc.upstream import Upstream
+from kvorum.proxy.grpc.upstream import WATCH, Upstream
 from kvorum.proxy.metrics import GrpcProxyMetrics
 from kvorum.telemetry.metrics import Metrics, bind_calls, bind_process
 

@@ -17,7 +17,6 @@ from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.upstream import HAS_LEADER, Upstream
 from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS
 
-WATCH: Final = "/etcdserverpb.Watch/Watch"
 _NEVER: Final = 2**63 - 3
 """A revision that will never be reached."""
 _CREATE: Final = rpc_pb2.WatchRequest(
@@ -41,7 +40,7 @@ class Leader:
         while True:
             had = False
             try:
-                async with self._upstream.stream(WATCH, (HAS_LEADER,)) as stream:
+                async with self._upstream.watch_stream((HAS_LEADER,), has_events=False) as stream:
                     stream.write(_CREATE)
                     while await stream.read() is not None:
                         had, failures = True, 0

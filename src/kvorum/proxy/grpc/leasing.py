@@ -25,16 +25,13 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, TypeAlias, final
 
-from kvorum.base import limits
 from kvorum.base.key_range import prefix_end
 from kvorum.client.namespace import Namespace
 from kvorum.client.transport.ends import may_resume
-from kvorum.errors import ERR_TIMEOUT, ERR_TOO_MANY_OPS, EtcdError
+from kvorum.errors import ERR_TIMEOUT, EtcdError
 from kvorum.proto import rpc_pb2
-from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.kv_pb2 import Event, KeyValue
-from kvorum.proxy.grpc.kv import written_intervals
-from kvorum.proxy.grpc.leader import WATCH
+from kvorum.proxy.grpc.kv import parsed_txn, written_intervals
 from kvorum.proxy.grpc.passthrough import MethodWrapper, SendRequest
 from kvorum.proxy.grpc.proxy_lease import ProxyLease
 from kvorum.proxy.grpc.upstream import CREDENTIALS, HAS_LEADER, Metadata, Upstream
@@ -170,9 +167,7 @@ class LeasedKeys:
 
     async def txn(self, message: bytes, send: SendRequest, metadata: Metadata) -> bytes:
         """Run a transaction."""
-        if takes_long_to_parse(message, rpc_pb2.TxnRequest, limits.MAX_REQUEST_ELEMENTS):
-            raise ERR_TOO_MANY_OPS  # members may allow it, but finding its keys would take seconds
-        request = rpc_pb2.TxnRequest.FromString(message)
+        request = parsed_txn(message)
         written = list(dict.fromkeys(written_intervals(request)))
         if not written:
             return await send(message)
@@ -223,7 +218,7 @@ class LeasedKeys:
                 key=self._prefix, range_end=self._end, start_revision=revision
             )
             try:
-                async with self._upstream.stream(WATCH, (HAS_LEADER,)) as stream:
+                async with self._upstream.watch_stream((HAS_LEADER,)) as stream:
                     stream.write(rpc_pb2.WatchRequest(create_request=create).SerializeToString())
                     while (message := await stream.read()) is not None:
                         response = rpc_pb2.WatchResponse.FromString(message)

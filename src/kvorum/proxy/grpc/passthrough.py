@@ -1,8 +1,8 @@
 """Forwards calls to a member without changes.
 
-A unary call costs one task. The number of waiting calls is bounded. A stream waits for the client to read
-before it forwards more, and for the member likewise. When a client's deadline has passed, the server cancels
-the call here, and this ends the call to the member.
+A unary call costs one task. The memory of waiting calls is bounded, with a reserve for clients that have few.
+A stream waits for the client to read before it forwards more, and for the member likewise. When a client's
+deadline has passed, the server cancels the call here, and this ends the call to the member.
 """
 
 import asyncio
@@ -10,14 +10,14 @@ import functools
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, TypeAlias, final
 
-from kvorum.base.limits import WAITING_CALL_BYTES
+from kvorum.base.limits import ASSURED_WAITING_CALLS, WAITING_CALL_BYTES
 from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.grpc.connection import UnaryHandler
 from kvorum.net.grpc.messages import StatusError
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
-from kvorum.proxy.grpc.upstream import Metadata, Upstream, forwarded_metadata
+from kvorum.proxy.grpc.upstream import CLIENT, Metadata, Upstream, forwarded_metadata
 from kvorum.runtime.memory import MemoryBudget
 
 SendRequest: TypeAlias = Callable[[bytes], Awaitable[bytes]]
@@ -41,39 +41,42 @@ class Passthrough:
 
         def handler(call: UnaryCall, message: bytes) -> None:
             size = WAITING_CALL_BYTES + len(message)
-            if not self._waiting_calls.has_room(size):
+            pool = self._waiting_calls
+            has_few = pool.owners.get(call.connection, 0) < ASSURED_WAITING_CALLS * WAITING_CALL_BYTES
+            if pool.used + size > pool.limit * (2 if has_few else 1):
                 call.fail(RESOURCE_EXHAUSTED, "grpc: too many calls wait for members")
                 return
             task = self._loop.create_task(self._answer(call, method, message, wrapper, repeatable=repeatable))
             self._tasks.add(task)
-            self._waiting_calls.used += size
-            task.add_done_callback(functools.partial(self._done, size))
+            pool.add(size, call.connection)
+            task.add_done_callback(functools.partial(self._done, size, call.connection))
             call.on_cancel = functools.partial(_cancel, task)
 
         return handler
 
-    def _done(self, size: int, task: asyncio.Task[None]) -> None:
+    def _done(self, size: int, client: object, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
-        self._waiting_calls.used -= size
+        self._waiting_calls.add(-size, client)
 
     def stream(self, method: str) -> Callable[[StreamCall], Coroutine[Any, Any, None]]:
         """Return the handler of a method with streams."""
 
         async def handler(call: StreamCall) -> None:
-            stream = await self._upstream.failover_stream(method, forwarded_metadata(call.metadata()))
-            asking = self._loop.create_task(_forward_requests(call, stream))
-            try:
-                while (answer := await stream.read()) is not None:
-                    await call.write(answer)
-            finally:
-                asking.cancel()
-                stream.cancel()
+            CLIENT.set(call.connection)
+            async with self._upstream.failover_stream(method, forwarded_metadata(call.metadata())) as stream:
+                asking = self._loop.create_task(_forward_requests(call, stream))
+                try:
+                    while (answer := await stream.read()) is not None:
+                        await call.write(answer)
+                finally:
+                    asking.cancel()
 
         return handler
 
     async def _answer(
         self, call: UnaryCall, method: str, message: bytes, wrapper: MethodWrapper | None, *, repeatable: bool
     ) -> None:
+        CLIENT.set(call.connection)
         metadata = forwarded_metadata(call.metadata())
 
         async def send(request: bytes) -> bytes:

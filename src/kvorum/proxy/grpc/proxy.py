@@ -31,8 +31,6 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proxy.endpoints import EndpointError, SrvDiscovery, discover
 from kvorum.proxy.grpc.connections import MemberTls, connection_options, pool_to_self
 from kvorum.proxy.grpc.http_endpoints import HttpEndpoints
-from kvorum.proxy.grpc.keepalive import METHOD as KEEP_ALIVE
-from kvorum.proxy.grpc.keepalive import KeepAlive
 from kvorum.proxy.grpc.kv import KvProxy
 from kvorum.proxy.grpc.leader import Leader
 from kvorum.proxy.grpc.leasing import LeasedKeys
@@ -126,16 +124,15 @@ class GrpcProxy:
         namespace = Namespace(str(values["namespace"]).encode())
         leader = Leader(self._upstream)
         is_ordered = bool(values["experimental-serializable-ordering"])
-        kv = KvProxy(self._upstream, namespace, self._metrics, is_ordered=is_ordered)
-        self._watch = WatchProxy(self._upstream, leader, namespace, kv.cache, self._metrics)
+        kv = KvProxy(self._upstream.history, namespace, self._metrics, is_ordered=is_ordered)
+        self._watch = WatchProxy(self._upstream, leader, namespace, self._metrics)
         passthrough = Passthrough(self._upstream)
-        keep_alive = KeepAlive(self._upstream, leader, passthrough.stream(KEEP_ALIVE))
         address, prefix = str(values["advertise-client-url"]), str(values["resolver-prefix"])
         ttl = int(str(values["resolver-ttl"]))
         members = ClusterProxy(self._upstream, namespace, address, prefix, ttl, log)
         leasing_prefix = str(values["experimental-leasing-prefix"]).encode()
         leases = LeasedKeys(self._upstream, namespace, leasing_prefix, log) if leasing_prefix else None
-        install(grpc, passthrough, kv, self._watch, keep_alive, members, namespace, leases)
+        install(grpc, passthrough, kv, self._watch, members, namespace, leases)
         self._client = HttpClient(tls=member_tls.for_http())
         self._itself = pool_to_self(address, tls)
         endpoints = HttpEndpoints(
@@ -145,7 +142,7 @@ class GrpcProxy:
         if values["metrics-addr"]:
             self._serve_metrics(endpoints, tls)
         self._expiry = monitor_expiry(tls, member_tls.monitored(), endpoints.metrics, log)
-        running = [leader.run(), keep_alive.run(), *([members.register()] if prefix else [])]
+        running = [leader.run(), *([members.register()] if prefix else [])]
         if leases is not None:
             running.append(leases.run())
         if self._seconds("endpoints-auto-sync-interval") > 0:
@@ -186,8 +183,8 @@ class GrpcProxy:
         tls = MemberTls(values, self._log)
         if values["insecure-skip-tls-verify"]:
             self._log.warn("--insecure-skip-tls-verify: the certificates of members are not checked")
-        longest = (int(str(values[name])) for name in ("max-send-bytes", "max-recv-bytes"))
-        self._upstream = Upstream([*map(tls.url_of, urls)], connection_options(values, tls), *longest)
+        options, longest = connection_options(values, tls), max(0, int(str(values["max-recv-bytes"])))
+        self._upstream = Upstream([*map(tls.url_of, urls)], options, self._max_send_bytes(), longest)
         return tls
 
     async def _follow_members(self, tls: MemberTls) -> None:
@@ -244,10 +241,14 @@ class GrpcProxy:
         assert isinstance(value, Duration), name
         return value.seconds
 
+    def _max_send_bytes(self) -> int:
+        size = int(str(self._values["max-send-bytes"]))
+        return size if size > 0 else PROXY_REQUEST_BYTES
+
     def _options(self) -> GrpcOptions:
         seconds = self._seconds
         return GrpcOptions(
-            max_message_bytes=PROXY_REQUEST_BYTES,
+            max_message_bytes=max(PROXY_REQUEST_BYTES, self._max_send_bytes()),
             max_concurrent_streams=int(str(self._values["max-concurrent-streams"])),
             keepalive_min_time=seconds("grpc-keepalive-min-time"),
             keepalive_interval=seconds("grpc-keepalive-interval"),

@@ -4,12 +4,14 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import Final, final
 
+from kvorum.client.transport.ends import may_resume
 from kvorum.errors import EtcdError
 from kvorum.proto import rpc_pb2
-from kvorum.proxy.grpc.keepalive import may_renew_again
 from kvorum.proxy.grpc.upstream import Upstream
 
 _CALL_SECONDS: Final = 5.0
+_STALLED_LEADER: Final = "not a primary lessor"
+"""The error with which a stalled leader of etcd asks for another renewal."""
 _CLOCK_MARGIN: Final = 0.98
 """The clocks of the proxy and of the leader may run at slightly different speeds."""
 
@@ -52,7 +54,7 @@ class ProxyLease:
             try:
                 answer = await self._call("LeaseKeepAlive", message)
             except EtcdError as error:
-                if not may_renew_again(error):
+                if not may_resume(error.code, error.message) and error.message != _STALLED_LEADER:
                     raise
                 continue
             left = rpc_pb2.LeaseKeepAliveResponse.FromString(answer).TTL

@@ -9,7 +9,6 @@ from typing import Final
 from kvorum.client.namespace import Namespace
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.proto import rpc_pb2
-from kvorum.proxy.grpc.keepalive import KeepAlive
 from kvorum.proxy.grpc.kv import KvProxy, parsed
 from kvorum.proxy.grpc.leasing import LeasedKeys
 from kvorum.proxy.grpc.members import ClusterProxy
@@ -17,6 +16,7 @@ from kvorum.proxy.grpc.passthrough import MethodWrapper, Passthrough, SendReques
 from kvorum.proxy.grpc.upstream import Metadata
 from kvorum.proxy.grpc.watching import WatchProxy
 
+_KEEP_ALIVE: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
 _SERVER_STREAM: Final = "server_stream"
 
 READ_ONLY: Final = {
@@ -28,7 +28,8 @@ READ_ONLY: Final = {
 """Methods that change nothing."""
 
 MODIFYING: Final = {
-    "etcdserverpb.Lease": ("LeaseGrant",),
+    "etcdserverpb.KV": ("Compact",),
+    "etcdserverpb.Lease": ("LeaseGrant", "LeaseRevoke"),
     "etcdserverpb.Cluster": ("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"),
     "etcdserverpb.Maintenance": ("Alarm", "Defragment", "MoveLeader", "Downgrade"),
     "etcdserverpb.Auth": (
@@ -46,7 +47,6 @@ def install(
     passthrough: Passthrough,
     kv: KvProxy,
     watch: WatchProxy,
-    keep_alive: KeepAlive,
     members: ClusterProxy,
     namespace: Namespace,
     leases: LeasedKeys | None,
@@ -70,9 +70,7 @@ def install(
     for name, wrapper in methods_of_keys.items():
         sent = wrapper if leases is None else leases.wrap(wrapper, leases.senders[name])
         forward("etcdserverpb.KV", name, repeatable=name == "Range", wrapper=sent)
-    forward("etcdserverpb.KV", "Compact", repeatable=False, wrapper=kv.compact)
     forward("etcdserverpb.Cluster", "MemberList", repeatable=True, wrapper=members.member_list)
-    forward("etcdserverpb.Lease", "LeaseRevoke", repeatable=False, wrapper=keep_alive.revoke)
     forward("etcdserverpb.Lease", "LeaseTimeToLive", repeatable=True, wrapper=_time_to_live(namespace))
     streams = ["/etcdserverpb.Maintenance/Snapshot", "/v3electionpb.Election/Observe"]
     if not namespace:
@@ -80,7 +78,7 @@ def install(
     for path in streams:
         grpc.stream(path, passthrough.stream(path), _SERVER_STREAM)
     grpc.stream("/etcdserverpb.Watch/Watch", watch.watch)
-    grpc.stream("/etcdserverpb.Lease/LeaseKeepAlive", keep_alive.keep_alive)
+    grpc.stream(_KEEP_ALIVE, passthrough.stream(_KEEP_ALIVE))
 
 
 def _time_to_live(namespace: Namespace) -> MethodWrapper:

@@ -3,38 +3,50 @@
 All calls go to one member, which is chosen at random at startup. So reads never go back in time, and they see
 earlier writes. The proxy switches to the next member when the connection breaks, when the member does not
 answer pings, or when it reports that it cannot serve. `MemberPool` does this, and repeats calls if that is
-safe.
+safe. ``routes.py`` chooses among several connections to that member.
 """
 
 import random
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
+from contextvars import ContextVar
 from functools import lru_cache, partial
 from typing import Final, TypeAlias, final
+from weakref import WeakKeyDictionary
 
 from kvorum.client.address import parse_address
 from kvorum.client.limits import MESSAGE_BYTES
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.channel import MemberPool
-from kvorum.client.transport.connection import ConnectionOptions
+from kvorum.client.transport.connection import ConnectionOptions, MemberConnection
 from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.client.transport.member_errors import MemberState, state_of
-from kvorum.errors import RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
+from kvorum.client.watching.progress import is_reliable_version
+from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY, RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
 from kvorum.net.http2.frames import encode_fields
+from kvorum.net.vital import VITAL_METHODS
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.history import SeenHistory, header_of, linearizable_count
+from kvorum.proxy.grpc.routes import Route, Routes
 
 Metadata: TypeAlias = tuple[tuple[str, str], ...]
 
+CLIENT: Final[ContextVar[object]] = ContextVar("client", default=None)
+"""The connection of the client for which a task works, or None for the proxy's own calls."""
 CREDENTIALS: Final = ("token", "authorization")
 """Metadata that identifies a client's user."""
 FORWARDED_METADATA: Final = (*CREDENTIALS, "hasleader", "client-api-version")
 """Metadata of clients that members use."""
+WATCH: Final = "/etcdserverpb.Watch/Watch"
 HAS_LEADER: Final = ("hasleader", "true")
 _KV: Final = "/etcdserverpb.KV/"
 _RANGE: Final = _KV + "Range"
 _WRITES: Final = (_KV + "Put", _KV + "DeleteRange")
 """Methods that are always linearizable. A transaction need not be."""
+_CHANGING_KEYS: Final = (_KV, "/etcdserverpb.Lease/LeaseRevoke", "/v3lockpb.", "/v3electionpb.")
+_STATUS: Final = "/etcdserverpb.Maintenance/Status"
+_NEEDS_USER: Final = (ERR_USER_EMPTY.message, ERR_PERMISSION_DENIED.message)
+_WAITING: Final = ("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3electionpb.Election/Observe")
 _CONNECT_SECONDS: Final = 3.0
 """How long a call waits for a connection to any member. Its client may set no limit."""
 _ENCODED: Final = 1024
@@ -68,8 +80,8 @@ class Upstream:
             longest_wait_seconds=_CONNECT_SECONDS,
         )
         self._max_send_bytes: Final = max_send_bytes
-        self.latest_revision = 0
-        """The newest revision in a response to a write through this proxy."""
+        self._routes: Final = Routes(options)
+        self._reliable: Final[WeakKeyDictionary[MemberConnection, bool]] = WeakKeyDictionary()
         self.history: Final = SeenHistory()
 
     def __len__(self) -> int:
@@ -120,10 +132,16 @@ class Upstream:
             )
         history = self.history
         known, restores = history.revision, history.restores
-        answer = await self._pool.unary(
-            method, message, metadata=_encode(metadata), timeout_seconds=seconds, repeatable=repeatable
-        )
-        if method.startswith(_KV):
+        with self._route(method) as route:
+            answer = await self._pool.unary(
+                method,
+                message,
+                metadata=_encode(metadata),
+                timeout_seconds=seconds,
+                repeatable=repeatable,
+                route=route,
+            )
+        if method.startswith(_CHANGING_KEYS):
             header = header_of(answer)
             is_behind = header.revision < known and restores == history.restores
             is_newest = method in _WRITES
@@ -133,18 +151,23 @@ class Upstream:
                 if not (read.serializable or read.range_end):
                     count = linearizable_count(read.key, b"")
                     await self.unary(_RANGE, count, metadata, seconds, repeatable=True)
-            history.note(header, has_gone_back=is_behind and is_newest)
+            history.note(header, has_gone_back=is_behind and is_newest, is_write=not repeatable)
         return answer
 
     @asynccontextmanager
-    async def stream(self, method: str, metadata: Metadata = ()) -> AsyncIterator[ClientStream]:
-        """Open a stream, and cancel it at the end. If the member cannot serve it, others are preferred.
+    async def watch_stream(
+        self, metadata: Metadata, *, has_events: bool = True
+    ) -> AsyncIterator[ClientStream]:
+        """Open a watch stream, and cancel it at the end. If the member cannot serve it, others are preferred.
+
+        One without events stays on the pool's connection, whose pings then notice a member that has vanished.
 
         Raises:
             EtcdError: No member could be reached.
             ValueError: The metadata cannot be sent.
         """
-        stream = await self._pool.stream(method, metadata=_encode(metadata))
+        route = self._routes.watches if has_events else None
+        stream = await self._pool.stream(WATCH, metadata=_encode(metadata), route=route)
         try:
             yield stream
         except EtcdError as error:
@@ -154,14 +177,45 @@ class Upstream:
         finally:
             stream.cancel()
 
-    async def failover_stream(self, method: str, metadata: Metadata) -> FailoverStream:
-        """Open a stream that begins again at another member if one refuses it. Raises as ``stream`` does."""
-        reopen = partial(self._pool.stream, method, metadata=_encode(metadata))
-        return FailoverStream(self._pool, await reopen(), reopen)
+    @asynccontextmanager
+    async def failover_stream(self, method: str, metadata: Metadata) -> AsyncIterator[FailoverStream]:
+        """Open a stream that begins again at another member if one refuses it. Raises as ``watch_stream``."""
+        with self._route(method, is_stream=True) as route:
+            reopen = partial(self._pool.stream, method, metadata=_encode(metadata), route=route)
+            stream = FailoverStream(self._pool, await reopen(), reopen)
+            try:
+                yield stream
+            finally:
+                stream.cancel()
+
+    async def has_reliable_progress(self, stream: ClientStream) -> bool:
+        """Return whether the member of a stream is known to report progress only after the events."""
+        connection = stream.connection
+        if connection not in self._reliable:
+            try:
+                status = await self._pool.unary(
+                    _STATUS, b"", timeout_seconds=_CONNECT_SECONDS, endpoint=connection.address.endpoint
+                )
+            except EtcdError as error:
+                if error.message not in _NEEDS_USER:
+                    return False
+                self._reliable[connection] = True  # the old releases tell their status to everybody
+            else:
+                version = rpc_pb2.StatusResponse.FromString(status).version
+                self._reliable[connection] = is_reliable_version(version)
+        return self._reliable[connection]
 
     async def close(self) -> None:
         """Close all connections."""
+        self._routes.close()
         await self._pool.close()
+
+    def _route(self, method: str, *, is_stream: bool = False) -> AbstractContextManager[Route | None]:
+        if (client := CLIENT.get()) is None:
+            return nullcontext()
+        if method in _WAITING:
+            return nullcontext(self._routes.waits)
+        return self._routes.of(client, is_stream=is_stream, is_vital=method in VITAL_METHODS)
 
 
 def forwarded_metadata(metadata: Mapping[str, list[str]]) -> Metadata:

@@ -15,10 +15,14 @@ from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.ends import may_resume
 from kvorum.errors import EtcdError
 from kvorum.proto import rpc_pb2
-from kvorum.proxy.grpc.leader import WATCH
 from kvorum.proxy.grpc.upstream import HAS_LEADER, Metadata, Upstream
 from kvorum.proxy.grpc.watch_broadcast import WatchBroadcast
-from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS
+from kvorum.proxy.limits import PROXY_PROGRESS_SECONDS, PROXY_STREAM_RETRY_SECONDS
+from kvorum.runtime import timeouts
+
+INVALID_ID: Final = -1
+"""The watch ID in a refusal, and in the response to a progress request."""
+_PROGRESS: Final = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgressRequest()).SerializeToString()
 
 
 class WatchResponseHandler(Protocol):
@@ -49,6 +53,10 @@ class UpstreamWatches:
         self._unanswered: Final[deque[int]] = deque()
         """IDs of requested watches, in order, because a refusal does not always contain the watch's ID."""
         self._stream: ClientStream | None = None
+        self._progress_requests = self._progress_responses = self._progress_revision = 0
+        self._has_progress: Final = asyncio.Event()
+        self._asking: Final = asyncio.Lock()
+        self._next_request: asyncio.Task[None] | None = None
         self.task: Final = asyncio.get_running_loop().create_task(self._run())
 
     def __len__(self) -> int:
@@ -66,11 +74,37 @@ class UpstreamWatches:
             cancel = rpc_pb2.WatchCancelRequest(watch_id=broadcast.id)
             self._stream.write(rpc_pb2.WatchRequest(cancel_request=cancel).SerializeToString())
 
+    def request_progress(self) -> asyncio.Task[None]:
+        """Return a task that asks the member for progress. Clients share it until it has sent the request."""
+        if self._next_request is None:
+            self._next_request = asyncio.get_running_loop().create_task(self._ask())
+        return self._next_request
+
+    def confirmed_revision(self, broadcast: WatchBroadcast) -> int:
+        """Return the member's last progress if it has reported that after creating a watch, or else 0."""
+        is_later = (
+            self._progress_responses > broadcast.earlier_requests
+            or self._progress_revision > broadcast.created_revision
+        )
+        return self._progress_revision if broadcast.created_revision and is_later else 0
+
+    async def _ask(self) -> None:
+        async with self._asking:
+            self._next_request, stream = None, self._stream
+            if stream is not None and await self._upstream.has_reliable_progress(stream):
+                self._progress_requests += 1
+                self._has_progress.clear()
+                stream.write(_PROGRESS)
+                with suppress(TimeoutError):
+                    async with timeouts.after(PROXY_PROGRESS_SECONDS):
+                        await self._has_progress.wait()
+
     async def _run(self) -> None:
         while True:
             try:
-                async with self._upstream.stream(WATCH, self._metadata) as stream:
+                async with self._upstream.watch_stream(self._metadata) as stream:
                     self._unanswered.clear()
+                    self._progress_requests = self._progress_responses = self._progress_revision = 0
                     for broadcast in self._broadcasts.values():
                         self._create(broadcast, stream)
                     self._stream = stream
@@ -84,6 +118,7 @@ class UpstreamWatches:
 
     def _create(self, broadcast: WatchBroadcast, stream: ClientStream) -> None:
         self._unanswered.append(broadcast.id)
+        broadcast.created_revision, broadcast.earlier_requests = 0, self._progress_requests
         create = rpc_pb2.WatchCreateRequest(
             key=broadcast.key,
             range_end=broadcast.end,
@@ -101,6 +136,10 @@ class UpstreamWatches:
             header = response.header
             if not response.created:  # etcd's proxy may confirm a watch with a future revision
                 history.note(header)
+                if response.watch_id == INVALID_ID:
+                    self._progress_responses += 1
+                    self._progress_revision = header.revision
+                    self._has_progress.set()
             broadcast = self._broadcasts.get(self._broadcast_id(response))
             if broadcast is None:
                 continue  # the watch was cancelled in the meantime

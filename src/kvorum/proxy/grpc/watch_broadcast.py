@@ -93,8 +93,8 @@ class WatchBroadcast:
     """One watch at a member, and its watchers. ``id`` is the watch's ID at the member."""
 
     __slots__ = (
-        "created_revision", "end", "id", "is_current", "key", "next_revision", "token", "uses_reserve",
-        "watchers",
+        "created_revision", "earlier_requests", "end", "id", "is_current", "key", "next_revision", "token",
+        "uses_reserve", "watchers",
     )  # fmt: skip
 
     def __init__(self, watch_id: int, first: ClientWatcher) -> None:
@@ -106,6 +106,8 @@ class WatchBroadcast:
         self.next_revision = first.next_revision
         self.created_revision = 0
         """The member's revision when it created the watch. Earlier events are from the past."""
+        self.earlier_requests = 0
+        """The progress requests that its stream had sent before, whose responses do not cover it."""
         self.is_current = False
         """Whether it is known to deliver new events: it is neither in the past nor in the future."""
         self.uses_reserve = False

@@ -17,9 +17,9 @@ first watchers, the proxy asks again on a second stream, for which members keep 
 A member checks the token again when the proxy reopens a watch. If the token has expired, the proxy ends the
 client's stream as a failed member would. The client then logs in and resumes its watches.
 
-The proxy answers a progress request itself, with the revision up to which it has delivered all events. A
-member's answer could contain a newer revision, whose events are still on their way. Source of behaviour: etcd
-``server/proxy/grpcproxy/watch.go``, ``watcher.go``.
+A progress request goes to the member, unless that is an old release of etcd, which may respond before it has
+sent all events. The client gets the lowest revision that all its watchers have reached, even if the member
+does not respond. Source of behaviour: etcd ``server/proxy/grpcproxy/watch.go``, ``watcher.go``.
 """
 
 import asyncio
@@ -40,20 +40,18 @@ from kvorum.errors import (
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import rpc_pb2
 from kvorum.proto.elements import takes_long_to_parse
-from kvorum.proxy.grpc.cache import Cache
 from kvorum.proxy.grpc.history import linearizable_count
 from kvorum.proxy.grpc.kv import parsed
 from kvorum.proxy.grpc.leader import Leader
 from kvorum.proxy.grpc.responses import SharedResponse, with_id
-from kvorum.proxy.grpc.upstream import CREDENTIALS, Metadata, Upstream, forwarded_metadata
-from kvorum.proxy.grpc.upstream_watches import UpstreamWatches
+from kvorum.proxy.grpc.upstream import CLIENT, CREDENTIALS, Metadata, Upstream, forwarded_metadata
+from kvorum.proxy.grpc.upstream_watches import INVALID_ID, UpstreamWatches
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
 from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS
 from kvorum.proxy.metrics import GrpcProxyMetrics
 from kvorum.runtime.memory import Pool
 
 _RANGE: Final = "/etcdserverpb.KV/Range"
-_INVALID_ID: Final = -1
 _FROM_KEY: Final = b"\0"
 _EMPTY: Final = "mvcc: watcher range is empty"
 _RESTORED: Final = "grpcproxy: the cluster was restored from a backup"
@@ -75,13 +73,11 @@ class WatchProxy:
         upstream: Upstream,
         leader: Leader,
         namespace: Namespace,
-        cache: Cache,
         metrics: GrpcProxyMetrics,
     ) -> None:
         self._upstream: Final = upstream
         self._leader: Final = leader
         self.namespace: Final = namespace
-        self._cache: Final = cache
         self._metrics: Final = metrics
         self._broadcasts: Final = WatchBroadcasts()
         self._upstream_watches: Final[dict[tuple[str, bool], UpstreamWatches]] = {}
@@ -91,7 +87,8 @@ class WatchProxy:
         upstream.history.on_restore.append(self._end_all)
 
     async def watch(self, call: StreamCall) -> None:
-        """Serve one stream until the client closes it."""
+        """Serve one stream until the client cancels it. As at a member, a half-close ends no watch."""
+        CLIENT.set(call.connection)
         metadata = call.metadata()
         self._leader.require(call, metadata)
         stream = _ClientStream(self, call, forwarded_metadata(metadata))
@@ -102,6 +99,7 @@ class WatchProxy:
                     raise ERR_REQUEST_TOO_LARGE
                 await stream.take(parsed(rpc_pb2.WatchRequest, message))
                 del message  # it may be long, and the next request may never come
+            await asyncio.get_running_loop().create_future()
         finally:
             self._leader.release(call)
             self._streams.remove(stream)
@@ -135,7 +133,7 @@ class WatchProxy:
                 if header.revision < known:  # the member lags, or the cluster was restored
                     message, known = linearizable_count(key, end), 0
                     continue
-                header.revision = max(header.revision, self._upstream.latest_revision)
+                header.revision = max(header.revision, self._upstream.history.written_revision)
                 return header
 
     def add(self, watcher: ClientWatcher, *, from_now: bool = False) -> None:
@@ -148,6 +146,19 @@ class WatchProxy:
     def delivered_revision(self, token: str, key: bytes, end: bytes) -> int:
         """Return the revision up to which a broadcast has delivered an interval's events; 0 without one."""
         return self._broadcasts.next_revision(token, key, end) - 1
+
+    def request_progress(self, token: str) -> asyncio.Task[None] | None:
+        """Ask the member for the progress of a token's watches, if there are any."""
+        watches = self._upstream_watches.get((token, False))
+        return None if watches is None else watches.request_progress()
+
+    def reached_revision(self, watcher: ClientWatcher) -> int:
+        """Return the revision up to which a watcher has all its events, according to its member."""
+        broadcast = watcher.broadcast
+        if broadcast is None:
+            return watcher.sent_revision
+        confirmed = self._upstream_watches[broadcast.stream_key].confirmed_revision(broadcast)
+        return max(watcher.sent_revision, confirmed)
 
     def remove(self, watcher: ClientWatcher) -> None:
         """Stop sending events to a watcher."""
@@ -180,8 +191,6 @@ class WatchProxy:
             stream.end_all(response)
 
     def _events(self, broadcast: WatchBroadcast, response: rpc_pb2.WatchResponse) -> None:
-        for event in response.events:
-            self._cache.invalidate(*self._outside(event.kv.key))
         if self.namespace:
             self.namespace.leave_events(response.events)
         delivery = SharedResponse(response.header, response.events)
@@ -201,10 +210,6 @@ class WatchProxy:
         )
         if broadcast.watchers:
             self._advance(broadcast, delivery.last_revision + 1)
-
-    def _outside(self, key: bytes) -> tuple[bytes, bytes]:
-        """Return the interval of a member's key in the cache, without the namespace's prefix."""
-        return key[len(self.namespace.prefix) :], b""
 
     def _progress(self, broadcast: WatchBroadcast, response: rpc_pb2.WatchResponse) -> None:
         body = rpc_pb2.WatchResponse(header=response.header).SerializeToString()
@@ -281,8 +286,9 @@ class _ClientStream:
         self._token: Final = next((value for name, value in metadata if name in CREDENTIALS), "")
         self._watchers: Final[dict[int, ClientWatcher]] = {}
         self._waiting: Final[dict[ClientWatcher, None]] = {}
-        self._ended: Final[list[bytes]] = []
-        """Cancellation responses that are not yet sent, at most one for each watcher."""
+        self._unsent: Final[list[bytes]] = []
+        """Responses that are not yet sent: one of progress, and at most one cancellation for each watcher."""
+        self._progress: asyncio.Task[None] | None = None
         self._header: rpc_pb2.ResponseHeader | None = None
         self._next_id = 0
         self._is_waiting_for_client = False
@@ -295,11 +301,16 @@ class _ClientStream:
         elif kind == "cancel_request":
             await self._cancel(request.cancel_request.watch_id)
         elif kind == "progress_request":
-            await self._send_progress()
+            asked = self._service.request_progress(self._token)
+            if asked is None:
+                self._send_progress()
+            elif asked is not self._progress:
+                asked.add_done_callback(lambda _: self._send_progress())
+            self._progress = asked
 
     def offer(self, messages: list[bytes]) -> bool:
         """Send events to the client. Return False, and send nothing, if the client does not read."""
-        return not self._ended and self._call.write_batch(messages)
+        return not self._unsent and self._call.write_batch(messages)
 
     def wait(self, watcher: ClientWatcher) -> None:
         """Pause a watcher until the client has read."""
@@ -325,7 +336,7 @@ class _ClientStream:
         )
         if not response.compact_revision:
             told.header.revision = min(response.header.revision, watcher.sent_revision)
-        self._ended.append(told.SerializeToString())
+        self._unsent.append(told.SerializeToString())
         self._resume()
 
     def end_all(self, response: rpc_pb2.WatchResponse) -> None:
@@ -348,25 +359,24 @@ class _ClientStream:
         key, end = self._service.namespace.interval(create.key, create.range_end)
         if self._service.namespace and not create.key and create.range_end == _FROM_KEY:
             end = self._service.namespace.end
-        response = rpc_pb2.WatchResponse(watch_id=_INVALID_ID, created=True, canceled=True)
+        response = rpc_pb2.WatchResponse(watch_id=INVALID_ID, created=True, canceled=True)
         try:
             response.header.CopyFrom(await self._service.read_header(key, end, self._metadata))
         except EtcdError as error:
             # Go's client logs in again if the reason has the form that members use.
-            response.cancel_reason = error.go_text() if error.message in _OLD_TOKEN else error.message
+            response.cancel_reason = error.go_text()
             await self._call.write(response.SerializeToString())
             return
-        watch_id = create.watch_id or self._free_id()
         if create.start_revision < 0:
             response.cancel_reason = ERR_COMPACTED.message
         elif len(key) + len(end) > _LONGEST_INTERVAL_BYTES:
             response.cancel_reason = ERR_REQUEST_TOO_LARGE.message
-        elif end and end != _FROM_KEY and end <= key:
+        elif end and end != _FROM_KEY and end <= (key or _FROM_KEY):
             response.cancel_reason = _EMPTY
-        elif watch_id in self._watchers:
+        elif create.watch_id and create.watch_id in self._watchers:
             response.cancel_reason = _TAKEN
         else:
-            response.watch_id, response.canceled = watch_id, False
+            response.watch_id, response.canceled = create.watch_id or self._free_id(), False
         self._header = response.header
         if response.canceled:
             await self._call.write(response.SerializeToString())
@@ -375,7 +385,7 @@ class _ClientStream:
         while not self._call.write_nowait(response.SerializeToString()):
             await self._call.drained()
             self._follow_broadcasts(create, response, key, end)
-        self._begin(create, watch_id, key, end, response.header.revision)
+        self._begin(create, response.watch_id, key, end, response.header.revision)
 
     def _follow_broadcasts(
         self, create: rpc_pb2.WatchCreateRequest, response: rpc_pb2.WatchResponse, key: bytes, end: bytes
@@ -429,22 +439,18 @@ class _ClientStream:
         self._waiting.pop(watcher, None)
         await self._call.write(response.SerializeToString())
 
-    async def _send_progress(self) -> None:
+    def _send_progress(self) -> None:
         """Send the revision up to which all events have been delivered.
 
-        Sends nothing while a watch has not reached its start revision.
+        Sends nothing while a watch has not reached its start revision, or the client does not read.
         """
-        delivered = []
-        for watcher in self._watchers.values():
-            place = watcher if watcher.broadcast is None else watcher.broadcast
-            if place.next_revision <= watcher.begins_later:
-                return
-            delivered.append(watcher.sent_revision)
-        if self._header is None or not delivered:
+        reached = {watcher: self._service.reached_revision(watcher) for watcher in self._watchers.values()}
+        if self._unsent or not reached or any(at < watcher.begins_later for watcher, at in reached.items()):
             return
-        response = rpc_pb2.WatchResponse(header=self._header, watch_id=_INVALID_ID)
-        response.header.revision = min(delivered)
-        await self._call.write(response.SerializeToString())
+        response = rpc_pb2.WatchResponse(header=self._header, watch_id=INVALID_ID)
+        response.header.revision = min(reached.values())
+        self._unsent.append(response.SerializeToString())
+        self._resume()
 
     def _wait_until_writable(self) -> None:
         if not self._is_waiting_for_client:
@@ -461,11 +467,11 @@ class _ClientStream:
 
     def _resume(self) -> None:
         """Send pending cancellations and restart waiting watchers after the client may have read."""
-        if self._ended:
-            if not self._call.write_batch(self._ended):
+        if self._unsent:
+            if not self._call.write_batch(self._unsent):
                 self._wait_until_writable()
                 return
-            self._ended.clear()
+            self._unsent.clear()
         waiting = list(self._waiting)
         self._waiting.clear()
         for watcher in waiting:

@@ -216,9 +216,9 @@ _METRICS: Final = (
         since="3.6",
     ),
     Metric("etcd_disk_wal_write_bytes_total", GAUGE, "Bytes written to the write-ahead log."),
-    Metric("etcd_grpc_proxy_cache_hits_total", GAUGE, "Reads that the gRPC proxy served from its cache."),
-    Metric("etcd_grpc_proxy_cache_keys_total", GAUGE, "Ranges in the gRPC proxy's cache."),
-    Metric("etcd_grpc_proxy_cache_misses_total", GAUGE, "Reads that the gRPC proxy forwarded to members."),
+    Metric("etcd_grpc_proxy_cache_hits_total", GAUGE, "Always 0, because the gRPC proxy has no cache."),
+    Metric("etcd_grpc_proxy_cache_keys_total", GAUGE, "Always 0, because the gRPC proxy has no cache."),
+    Metric("etcd_grpc_proxy_cache_misses_total", GAUGE, "Serializable reads through the gRPC proxy."),
     Metric(
         "etcd_grpc_proxy_events_coalescing_total",
         COUNTER,
