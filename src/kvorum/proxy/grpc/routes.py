@@ -47,6 +47,11 @@ class Route:
             await asyncio.shield(self._opening)
         return self._beside(main)
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether it has no calls. A transaction stays at the member even if its client has given up."""
+        return not self._connections or not self._connections[-1].engine.calls
+
     def _beside(self, main: MemberConnection) -> MemberConnection:
         last = self._connections[-1] if self._connections else main
         return last if last.main is main and last.usable else main
@@ -97,8 +102,12 @@ class Routes:
             return
         client = connection, is_vital  # a login does not even wait behind its own client's other calls
         calls = self._calls[client] = self._calls[client] + 1
-        if self._free and client not in self._lent and not is_vital:
-            self._lent[client] = self._free.pop()
+        if client not in self._lent and not is_vital:
+            for route in reversed(self._free):
+                if route.is_idle:
+                    self._free.remove(route)
+                    self._lent[client] = route
+                    break
         shared = self._streams if is_stream else self._shared[bisect_left(_SHARED_CALLS, calls)]
         try:
             yield None if is_vital and calls == 1 else self._lent.get(client, shared)
