@@ -249,9 +249,7 @@ class MemberPool:
             if self._checks and endpoint is None:
                 await self._wait_for_checks(deadline)
             while connection is None or not connection.usable or not (repeatable or connection.is_alive()):
-                connection = await self._choose(endpoint, deadline)
-                if route is not None:
-                    connection = await route(connection)
+                connection = await self._choose(endpoint, deadline, route)
             call = SingleCall(self.loop.create_future(), self._max_message_bytes)
             call.can_cancel = path != _TXN
             call.is_stream = path in _WAITING
@@ -379,23 +377,23 @@ class MemberPool:
         Raises:
             EtcdError: No member responds in time.
         """
-        connection = await self.reach(endpoint, timeout_seconds)
-        while route is not None and not (connection := await route(connection)).usable:
-            connection = await self.reach(endpoint, timeout_seconds)
+        connection = await self.reach(endpoint, timeout_seconds, route)
         call = ClientStream(connection, self._max_message_bytes)
         if endpoint is None:
             call.on_error = self._stream_failed
         connection.start(call, path, metadata, None, last=False)
         return call
 
-    async def reach(self, endpoint: str | None, timeout_seconds: float | None) -> MemberConnection:
+    async def reach(
+        self, endpoint: str | None, timeout_seconds: float | None, route: Router | None = None
+    ) -> MemberConnection:
         """Return a connection to ``endpoint``. If that is None, the pool chooses the member.
 
         Raises:
             EtcdError: No member responds in time.
         """
         deadline = None if timeout_seconds is None else self.loop.time() + timeout_seconds
-        return await self._choose(endpoint, deadline)
+        return await self._choose(endpoint, deadline, route)
 
     def avoid(self, connection: MemberConnection, *, lasting: bool = False) -> None:
         """Prefer other members for some seconds, and then until this one passes a health check."""
@@ -529,8 +527,13 @@ class MemberPool:
 
     # -- the choice ----------------------------------------------------------------------------------------
 
-    async def _choose(self, name: str | None, deadline: float | None) -> MemberConnection:
+    async def _choose(
+        self, name: str | None, deadline: float | None, route: Router | None = None
+    ) -> MemberConnection:
         """Return the connection for a call. Raises as ``_connect`` and ``_confirmed``."""
+        while route is not None:
+            if (routed := await route(await self._choose(name, deadline))).usable:
+                return routed
         if name is not None:
             return await self._connect(name, deadline)
         connection = self._pick() or await self._connect(None, deadline)
