@@ -213,9 +213,9 @@ def test_a_stream_that_the_proxy_forwards_moves() -> None:
     async def run() -> None:
         async with members(OUTVOTED) as (endpoints, _):
             upstream = Upstream(endpoints, ConnectionOptions(), 1000)
-            stream = await upstream.failover_stream(RENEW, ())
-            stream.write(b"")
-            assert pb.LeaseKeepAliveResponse.FromString(await stream.read()).TTL == 60
+            async with upstream.failover_stream(RENEW, ()) as stream:
+                stream.write(b"")
+                assert pb.LeaseKeepAliveResponse.FromString(await stream.read()).TTL == 60
             await upstream.close()
 
     asyncio.run(run())

@@ -1,4 +1,4 @@
-"""Serializable reads, the limits of sizes, and clients that take turns: at a member and through a proxy."""
+"""Current answers, the limits of sizes, and clients that take turns: at a member and through a proxy."""
 
 import re
 from contextlib import ExitStack
@@ -28,7 +28,7 @@ def other(member):
         yield connected
 
 
-# --- serializable reads -----------------------------------------------------------------------------------
+# --- current answers --------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("writer", ["client", "other"])
@@ -77,6 +77,16 @@ def test_a_lease_that_another_client_has_revoked_is_not_renewed(client, other):
         assert stream.renew(lease)[0].TTL == 0
 
 
+@pytest.mark.parametrize("from_now", [True, False])
+def test_progress_reaches_the_writes_of_other_keys(client, other, from_now):
+    """Kubernetes waits for that before it serves a consistent list from its cache."""
+    with WatchCall(client) as watch:
+        first = other.put(b"elsewhere", b"").header.revision
+        watch.create(b"quiet", start_revision=0 if from_now else first)
+        revision = other.put(b"elsewhere", b"").header.revision
+        wait_until(lambda: watch.nothing_before_progress().header.revision == revision, "the progress")
+
+
 # --- sizes ------------------------------------------------------------------------------------------------
 
 
@@ -107,12 +117,12 @@ def test_flags_raise_the_limits(via, start_member, tmp_path):
 
 # --- turns ------------------------------------------------------------------------------------------------
 
-BACKLOG = 200
+BACKLOG = 900
 OLDEST = {"key": b"job/", "range_end": b"job0", "limit": 1, "sort_order": "ASCEND", "sort_target": "CREATE"}
 LOADS = {
     "Range": pb.RangeRequest(**OLDEST),
-    "Txn": pb.TxnRequest(success=[op_range(**OLDEST)]),
     "RangeStream": pb.RangeRequest(key=b"job/", range_end=b"job0", keys_only=True),
+    "Txn": pb.TxnRequest(success=[op_range(**OLDEST)]),  # last, because a proxy does not cancel them
 }
 
 
@@ -125,7 +135,7 @@ def jobs(member):
 
 @pytest.mark.usefixtures("jobs")
 @pytest.mark.parametrize(
-    ("method", "busy"), [*((one, 1) for one in LOADS), ("Range", PROXY_LENT_CONNECTIONS + 1)]
+    ("method", "busy"), [("Range", PROXY_LENT_CONNECTIONS + 1), *((one, 1) for one in LOADS)]
 )
 def test_a_list_does_not_wait_for_the_backlog_of_other_clients(member, endpoint, client, method, busy):
     lease, request = client.grant(100).ID, LOADS[method].SerializeToString()
@@ -137,9 +147,9 @@ def test_a_list_does_not_wait_for_the_backlog_of_other_clients(member, endpoint,
         started = _calls(member, "started", method)
         for _ in range(busy):
             send = stack.enter_context(Client(endpoint)).channel.unary_stream(f"/etcdserverpb.KV/{method}")
-            for _ in range(BACKLOG):
+            for _ in range(BACKLOG // busy + 1):
                 stack.callback(send(request).cancel)
-        wait_until(lambda: _calls(member, "started", method) >= started + busy * BACKLOG, "the backlog")
+        wait_until(lambda: _calls(member, "started", method) >= started + BACKLOG, "the backlog")
         before = served()
         assert client.range(**OLDEST).count == 10_000
         assert stack.enter_context(KeepAliveCall(client)).renew(lease)[0].TTL

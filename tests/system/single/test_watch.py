@@ -189,16 +189,6 @@ def test_idle_watches_get_progress_responses(client: Client) -> None:
             assert told.header.revision >= revision
 
 
-@pytest.mark.parametrize("from_now", [True, False])
-def test_progress_reaches_the_writes_of_other_keys(member: Member, client: Client, from_now: bool) -> None:
-    """Kubernetes waits for that before it serves a consistent list from its cache."""
-    with Client(member.endpoint) as other, WatchCall(client) as watch:
-        first = other.put(b"elsewhere", b"").header.revision
-        watch.create(b"quiet", start_revision=0 if from_now else first)
-        revision = other.put(b"elsewhere", b"").header.revision
-        wait_until(lambda: watch.nothing_before_progress().header.revision == revision, "the progress")
-
-
 def test_events_of_many_streams_on_one_connection(client: Client) -> None:
     watches = [WatchCall(client) for _ in range(200)]
     try:

@@ -28,7 +28,7 @@ _RETRY_SECONDS: Final = 5.0
 
 
 @final
-class Route:
+class MemberRoute:
     """A further connection to the member of the pool's connection. It is opened when a call needs it."""
 
     def __init__(self, options: ConnectionOptions) -> None:
@@ -80,18 +80,18 @@ class Routes:
     """All further connections, and the clients that use them."""
 
     def __init__(self, options: ConnectionOptions) -> None:
-        self.watches: Final = Route(options)
-        self.waits: Final = Route(options)
+        self.watches: Final = MemberRoute(options)
+        self.waits: Final = MemberRoute(options)
         """For locks and elections, which would keep a borrowed connection for hours."""
-        self._streams: Final = Route(options)
-        self._shared: Final = [Route(options) for _ in range(len(_SHARED_CALLS) + 1)]
-        self._free: Final = [Route(options) for _ in range(PROXY_LENT_CONNECTIONS)]
-        self._lent: Final[dict[Hashable, Route]] = {}
+        self._streams: Final = MemberRoute(options)
+        self._shared: Final = [MemberRoute(options) for _ in range(len(_SHARED_CALLS) + 1)]
+        self._free: Final = [MemberRoute(options) for _ in range(PROXY_LENT_CONNECTIONS)]
+        self._lent: Final[dict[Hashable, MemberRoute]] = {}
         self._calls: Final[Counter[Hashable]] = Counter()
         self._all: Final = (self.watches, self.waits, self._streams, *self._shared, *self._free)
 
     @contextmanager
-    def of(self, connection: object, *, is_stream: bool, is_vital: bool) -> Iterator[Route | None]:
+    def of(self, connection: object, *, is_stream: bool, is_vital: bool) -> Iterator[MemberRoute | None]:
         """Return the route for a call that lasts until the block ends, or None for the pool's connection.
 
         A stream never shares one with the unary calls of others, which a member would hold back while the

@@ -27,7 +27,7 @@ from kvorum.net.http2.frames import encode_fields
 from kvorum.net.vital import VITAL_METHODS
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.history import SeenHistory, header_of, linearizable_count
-from kvorum.proxy.grpc.routes import Route, Routes
+from kvorum.proxy.grpc.routes import MemberRoute, Routes
 
 Metadata: TypeAlias = tuple[tuple[str, str], ...]
 
@@ -199,7 +199,7 @@ class Upstream:
             except EtcdError as error:
                 if error.message not in _NEEDS_USER:
                     return False
-                self._reliable[connection] = True  # the old releases tell their status to everybody
+                self._reliable[connection] = True  # the old releases tell their status to every client
             else:
                 version = rpc_pb2.StatusResponse.FromString(status).version
                 self._reliable[connection] = is_reliable_version(version)
@@ -210,7 +210,7 @@ class Upstream:
         self._routes.close()
         await self._pool.close()
 
-    def _route(self, method: str, *, is_stream: bool = False) -> AbstractContextManager[Route | None]:
+    def _route(self, method: str, *, is_stream: bool = False) -> AbstractContextManager[MemberRoute | None]:
         if (client := CLIENT.get()) is None:
             return nullcontext()
         if method in _WAITING:
