@@ -15,13 +15,13 @@ from tests.support.cluster import Cluster
 from tests.support.process import Member
 from tests.system.release.browser.keys.test_bulk import box
 from tests.system.release.browser.keys.test_past import go_to
+from tests.system.release.browser.keys.test_transaction import build_put
 from tests.system.release.browser.steps import editor, expect, open_page, press, row, rows, save, value
 from tests.system.release.browser.test_charts import chart
 from tests.system.release.browser.test_find import keys
 from tests.system.release.browser.test_forms import POD, STORED_POD
 from tests.system.release.browser.test_operations import card, confirm
 from tests.system.release.browser.test_raft import SIMULATOR_MS, nodes
-from tests.system.release.browser.test_transaction import build_put
 
 
 @dataclass(frozen=True)

@@ -14,8 +14,8 @@ from tests.support.clients.console import Console, ServedConsole, console_of
 from tests.support.clients.lost_response import losing_response
 from tests.support.process import Member
 from tests.system.release.browser.keys.test_bulk import groups, preview_rename
+from tests.system.release.browser.keys.test_transaction import build_put
 from tests.system.release.browser.steps import expect, log_in, press, row, visit
-from tests.system.release.browser.test_transaction import build_put
 
 
 @contextmanager

@@ -14,6 +14,8 @@ from tests.support.clients.lost_response import losing_response
 from tests.support.clients.v2_keys import v2_get, v2_set
 from tests.support.process import Member
 from tests.system.release.browser.keys.test_single_write import losing_answer
+from tests.system.release.browser.keys.test_transaction import build_put
+from tests.system.release.browser.keys.test_v2 import open_path
 from tests.system.release.browser.steps import (
     check_layouts,
     editor,
@@ -26,8 +28,6 @@ from tests.system.release.browser.steps import (
     value,
     visit,
 )
-from tests.system.release.browser.test_transaction import build_put
-from tests.system.release.browser.test_v2 import open_path
 
 SAVED = "The change is saved"
 
