@@ -44,6 +44,11 @@ def term_of(member: SimulatedMember) -> int:
     return member.require().parts.raft.term
 
 
+def peer_of(member: SimulatedMember, other: SimulatedMember) -> Any:
+    transport: Any = member.require().peers.connections
+    return transport.peer(other.id)
+
+
 def reject(
     cluster: SimulatedCluster,
     leader: SimulatedMember,
@@ -86,6 +91,34 @@ def test_a_killed_leader_is_replaced_early_in_one_term(
             leader.start()
 
     simulate(scenario, tmp_path, members=members, streams=True, self_repair=self_repair)
+
+
+@pytest.mark.parametrize("by_stream", [True, False])
+def test_a_restarted_follower_knows_the_kind_of_its_leader_with_the_first_message(
+    tmp_path: Path, by_stream: bool
+) -> None:
+    """The leader has not opened its own streams yet. It sends on the follower's, or by POST."""
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        leader, followers = await roles(cluster)
+        restarted = followers[0]
+        restarted.crash(power=False)
+        await asyncio.sleep(0.5)
+        for reader in peer_of(leader, restarted)._readers:
+            reader.stop()
+        if not by_stream:
+            transport: Any = leader.require().peers.connections
+            urls = transport.urls_of(restarted.id)
+            transport.remove_peer(restarted.id)
+            transport.add_remote(restarted.id, urls)
+        restarted.start()
+        while restarted.running is None or restarted.require().node.position.leader != leader.id:
+            await asyncio.sleep(0.001)
+        assert peer_of(restarted, leader).is_kvorum
+        leader.crash(power=False)
+        assert await election_seconds(cluster, followers) < EARLY_SECONDS
+
+    simulate(scenario, tmp_path, streams=True)
 
 
 @pytest.mark.parametrize("lagging", [0, 1])

@@ -99,13 +99,14 @@ class Driver:
         """Begin an election early if the member whose process seems to have exited is the leader.
 
         A firewall can give the same impression, so this is only a pre-vote, which the members that still hear
-        the leader ignore. The voters take turns in the order of their IDs, to avoid a split vote.
+        the leader ignore. The voters take turns in the order of their IDs, to avoid a split vote. A
+        learner forgets the leader too, because it may not know of its promotion yet.
         """
         raft, node = self._raft, self.node
         if self._stopped or member_id != raft.lead:
             return
         voters = sorted(set(raft.status().conf_state.voters) - {member_id})
-        if self.position.member_id not in voters or not raft.forget_leader():
+        if not raft.forget_leader():
             return
         self._log.info("leader refuses connections; starting an election early", leader_id=hex_id(member_id))
         self._loop.schedule_round()

@@ -43,6 +43,7 @@ _STREAM_HEAD: Final = (
     "HTTP/1.1 200 OK\r\n"
     "X-Etcd-Cluster-Id: {cluster}\r\n"
     "X-Server-Version: {version}\r\n"
+    f"{headers.KVORUM_HEADER}: {headers.KVORUM_RELEASE}\r\n"
     "{date}"
     "Transfer-Encoding: chunked\r\n\r\n"
 )

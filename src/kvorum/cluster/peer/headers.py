@@ -7,6 +7,7 @@ from typing import Final, final
 
 from kvorum import ETCD_VERSION, __version__
 from kvorum.base.urls import Url, parse_urls
+from kvorum.net.http1.client import Response
 from kvorum.net.http1.client_connection import Headers
 from kvorum.net.http1.types import HttpRequest
 from kvorum.telemetry.logging import Logger, hex_id
@@ -24,8 +25,10 @@ _ID: Final = re.compile(r"[0-9a-fA-F]+")
 _FIRST_WITH_STREAMS: Final = (2, 1)
 _FIRST_WITHOUT_V2: Final = (3, 6)
 _FIRST_WITH_NEW_TOKENS: Final = (3, 5, 3)
-_KVORUM_VERSION: Final = "X-Kvorum-Version"
+KVORUM_HEADER: Final = "X-Kvorum-Version"
 """Sent only by Kvorum's members, which apply v2 requests although their etcd version is newer than 3.5."""
+KVORUM_RELEASE: Final = __version__.partition(".dev")[0]
+"""Its value. A simulated run depends on the length of a request, which must not change at the release."""
 
 
 @final
@@ -46,8 +49,7 @@ class MemberIdentity:
             ("X-Server-From", hex_id(self.member_id)),
             ("X-Server-Version", ETCD_VERSION),
             ("X-Min-Cluster-Version", MIN_CLUSTER_VERSION),
-            # A simulated run depends on the length of a request, which must not change at the release.
-            (_KVORUM_VERSION, __version__.partition(".dev")[0]),
+            (KVORUM_HEADER, KVORUM_RELEASE),
             ("X-Etcd-Cluster-ID", hex_id(self.cluster_id)),
         ]
         if self.urls:
@@ -90,9 +92,9 @@ def supports_streams(version: str) -> bool:
     return parse_version(version) >= _FIRST_WITH_STREAMS
 
 
-def is_kvorum(request: HttpRequest) -> bool:
-    """Return whether the sender runs Kvorum, and not etcd."""
-    return request.header(_KVORUM_VERSION.lower()) is not None
+def is_kvorum(message: HttpRequest | Response) -> bool:
+    """Return whether the sender of a request, or of a stream, runs Kvorum and not etcd."""
+    return bool(message.header(KVORUM_HEADER.lower()))
 
 
 def applies_v2(request: HttpRequest) -> bool:

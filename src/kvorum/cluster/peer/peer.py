@@ -17,6 +17,7 @@ from typing import Final, final
 
 from kvorum.base.fault_tolerance import BrokenLink
 from kvorum.base.urls import Url
+from kvorum.cluster.peer import headers
 from kvorum.cluster.peer.codec import (
     EntryFrames,
     MessageDecoder,
@@ -33,6 +34,7 @@ from kvorum.cluster.peer.probing import Prober
 from kvorum.cluster.peer.reader import StreamReader
 from kvorum.cluster.peer.snapshots import SnapshotSender
 from kvorum.cluster.peer.writer import PEER_STREAM_QUEUE, StreamWriter
+from kvorum.net.http1.client import Response
 from kvorum.net.http1.client_connection import Sink
 from kvorum.raft.codec import entries_size
 from kvorum.raft.types import (
@@ -131,7 +133,7 @@ class Peer:
         self.applies_v2: bool | None = None
         """Whether the member applies v2 requests from the log; None until it connects."""
         self.is_kvorum = False
-        """Whether the member is known to run Kvorum, from its request for a stream."""
+        """Whether the member is known to run Kvorum, from a request or a stream. All messages come in these."""
         self.has_old_tokens = False
         """Whether the member numbers simple tokens as etcd did up to 3.5.2."""
         link.log.info("started remote peer", remote_peer_id=link.name)
@@ -230,14 +232,18 @@ class Peer:
         """Return the broken links in the member's last heartbeat, unless that stream has ended."""
         return decode_report(self._decoder.link_report) if self._readers[1].state.is_open else []
 
-    def _new_msgapp_sink(self) -> Sink:
+    def _new_msgapp_sink(self, response: Response) -> Sink:
+        self._note_kind(response)
         return _Incoming(self.link, MsgAppDecoder(self.link.identity.member_id, self.link.peer_id)).take
 
-    def _new_message_sink(self) -> Sink:
-        if not self.message_writer.is_connected:
-            self.is_kvorum = False  # etcd may have replaced it
+    def _new_message_sink(self, response: Response) -> Sink:
+        self._note_kind(response)
         self._decoder = MessageDecoder()
         return _Incoming(self.link, self._decoder).take
+
+    def _note_kind(self, response: Response) -> None:
+        """Note who sends a stream. Kvorum 0.3 names itself only in requests, and etcd may replace it."""
+        self.is_kvorum = headers.is_kvorum(response) or (self.is_kvorum and self.message_writer.is_connected)
 
     def _posted(self, message: Message, has_succeeded: bool) -> None:
         if message is not self._large_append:
@@ -286,7 +292,8 @@ class Remote:
     def __init__(self, link: Link) -> None:
         self.link: Final = link
         self.applies_v2: bool | None = None
-        """As in `Peer`."""
+        self.is_kvorum = False
+        """Both as in `Peer`."""
         self._pipeline: Final = Pipeline(link, self._posted)
 
     def send(self, message: Message) -> None:

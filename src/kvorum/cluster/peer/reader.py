@@ -6,6 +6,7 @@ their bytes arrive. Source of behaviour: etcd ``rafthttp/stream.go`` (streamRead
 
 import asyncio
 from collections.abc import Callable
+from math import inf
 from typing import Final, final
 
 from kvorum.base import limits
@@ -19,6 +20,10 @@ from kvorum.telemetry.logging import hex_id
 
 PEER_DIAL_RETRY_SECONDS: Final = 0.1
 """Pause between two dials of one stream (etcd ``transport.go``: ``DialRetryFrequency``, ten a second)."""
+_SAVED_DIALS: Final = 3
+"""Dials that a stream saves up while it is open. A process that exits may close its streams before its port,
+so the first dial does not always show the exit, and an early election would wait for the pause."""
+_SHORTEST_PAUSE_SECONDS: Final = 0.005
 
 _END: Final = "EOF"
 _TIMEOUT: Final = "read: i/o timeout"
@@ -41,7 +46,7 @@ class StreamReader:
         link: Link,
         stream_type: str,
         path: str,
-        make_sink: Callable[[], Sink],
+        make_sink: Callable[[Response], Sink],
         port_closed: Callable[[], None] = lambda: None,
     ) -> None:
         self._link: Final = link
@@ -63,14 +68,15 @@ class StreamReader:
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
+        due = -inf
         try:
             while True:
-                due = loop.time() + PEER_DIAL_RETRY_SECONDS
+                due = max(due, loop.time() - _SAVED_DIALS * PEER_DIAL_RETRY_SECONDS) + PEER_DIAL_RETRY_SECONDS
                 try:
                     await self._read_one_stream()
                 except Exception as error:  # an internal error must not cut the peer off permanently
                     self._log.error("stream reader failed", {**self._fields, "error": error})
-                await asyncio.sleep(max(due - loop.time(), 0))
+                await asyncio.sleep(max(due - loop.time(), _SHORTEST_PAUSE_SECONDS))
         finally:
             self._log.info("stopped stream reader with remote peer", self._fields)
 
@@ -93,7 +99,7 @@ class StreamReader:
         async with response:
             self._status.activate()
             self._log.info("established TCP streaming connection with remote peer", self._fields)
-            response.into(self._make_sink())
+            response.into(self._make_sink(response))
             clock = asyncio.get_running_loop().time
             self.state.opened(clock())
             reason = await _lost(response)

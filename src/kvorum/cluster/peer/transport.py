@@ -141,7 +141,7 @@ class PeerTransport:
             remote.stop()
         peer = self._peers[member_id] = Peer(self._link(member_id, urls), self._frames)
         if remote is not None:
-            peer.applies_v2 = remote.applies_v2
+            peer.applies_v2, peer.is_kvorum = remote.applies_v2, remote.is_kvorum
         self._log.info("added remote peer", self._added(member_id, urls))
 
     def add_remote(self, member_id: int, urls: Sequence[Url | str]) -> None:
@@ -251,7 +251,7 @@ class PeerTransport:
         self.add_remote(*found)
         sender = self._peers.get(found[0]) or self._remotes.get(found[0])
         if sender is not None:
-            sender.applies_v2 = headers.applies_v2(request)
+            sender.applies_v2, sender.is_kvorum = headers.applies_v2(request), headers.is_kvorum(request)
 
     # --- within ---------------------------------------------------------------------------------------------
 
