@@ -12,9 +12,10 @@ from contextlib import ExitStack, contextmanager
 from typing import Final
 
 from tests.support.client import Client
+from tests.support.cluster import Cluster
 from tests.support.failover import first_acknowledged
 from tests.support.ports import free_port
-from tests.support.process import clean_environment
+from tests.support.process import Member, clean_environment
 
 from bench.harness.load import messages
 from bench.harness.load.h2load import Load
@@ -37,15 +38,20 @@ def failover(bench: Bench) -> Sample:
     """Kill the leader, and start it again. Returns the time until a put was acknowledged, in ms."""
     leader = bench.cluster.wait_leader()
     bench.cluster.wait_level()
-    with ExitStack() as stack:
-        survivors = [stack.enter_context(Client(member.endpoint)) for member in bench.cluster.followers()]
-        for client in survivors:
-            client.get(b"failover")  # connect, and warm up
-        killed = time.monotonic()
-        leader.kill()
-        seconds = first_acknowledged(survivors, b"failover", messages.VALUE) - killed
+    seconds = seconds_without(bench.cluster, leader)
     leader.start()
     return Sample(1000 * seconds)
+
+
+def seconds_without(cluster: Cluster, leader: Member) -> float:
+    """Kill the leader. Returns the time until a put was acknowledged."""
+    with ExitStack() as stack:
+        survivors = [stack.enter_context(Client(one.endpoint)) for one in cluster.live if one is not leader]
+        for client in survivors:
+            client.status()  # connect
+        killed = time.monotonic()
+        leader.kill()
+        return first_acknowledged(survivors, b"failover", messages.VALUE) - killed
 
 
 @contextmanager
