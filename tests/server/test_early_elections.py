@@ -112,7 +112,9 @@ def test_a_restarted_follower_knows_the_kind_of_its_leader_with_the_first_messag
             transport.remove_peer(restarted.id)
             transport.add_remote(restarted.id, urls)
         restarted.start()
-        while restarted.running is None or restarted.require().node.position.leader != leader.id:
+        while True:
+            if restarted.running is not None and restarted.running.node.position.leader == leader.id:
+                break
             await asyncio.sleep(0.001)
         assert peer_of(restarted, leader).is_kvorum
         leader.crash(power=False)

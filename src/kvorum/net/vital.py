@@ -33,5 +33,6 @@ VITAL_HTTP: Final = (
     ),
 )
 """How vital HTTP requests begin. The lane must be chosen before a request is parsed."""
+LOGIN_HTTP: Final = (b"POST /v3/auth/authenticate", b"POST /v3beta/auth/authenticate")
 ALL_HTTP: Final = (b"",)
 """Matches all requests, for the port of other members."""

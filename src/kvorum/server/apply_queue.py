@@ -59,6 +59,7 @@ class ApplyQueue:
         self._watch_hub: Final = node.watch_hub
         self._background_jobs: Final = node.background_jobs
         self._leases: Final = node.leases
+        self._logins: Final = node.logins
         self._timers: Final = node.timers
         self._loop: Final = (loop := node.ready)
         self._times: Final = node.times.apply
@@ -210,8 +211,13 @@ class ApplyQueue:
             self._is_deferred = False
             self._apply_waiting()
             self._reads.run(self._position.applied_index)
-            self._reads.run_health_checks(self._raft.commit)
+            self._serve_vital()
             self._loop.schedule_round()
+
+    def _serve_vital(self) -> None:
+        """Answer the calls that need not wait for the entries that are left."""
+        self._logins.look_ahead()
+        self._reads.run_health_checks(self._raft.commit)
 
     def _check_batch(self, index: int) -> None:
         """Assert that Raft, the store and the watch hub agree after a batch."""
@@ -286,5 +292,5 @@ class ApplyQueue:
         freezer.step(STEP_KEYS, self._store.open_changes)
         if self._store.commit_part(entry.index - 1, last_term):
             self._lanes.long.spend()
-        self._reads.run_health_checks(self._raft.commit)
+        self._serve_vital()
         self._schedule_step(entry, request, last_term)

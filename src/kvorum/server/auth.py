@@ -9,6 +9,7 @@ entry is committed, so a linearizable read that began after the call arrived inc
 token. Such a read therefore ends the wait too, so that the client logs in again before it gives up.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, NamedTuple, final
 
@@ -84,6 +85,8 @@ class Auth:
             hash_password=hash_in_steps,
             log=log,
         )
+        self.assigned_early: Final[OrderedDict[int, None]] = OrderedDict()
+        """The indexes of the entries whose tokens are known before their turn (``logins.py``)."""
         self._random: Final = options.random
         self._position: Final = position
         self._timers: Final = timers
@@ -116,20 +119,15 @@ class Auth:
         return Identity(ROOT, self.store.revision).encode() if self.store.enabled else b""
 
     def new_token_prefix(self) -> str:
-        """Return a random prefix for the next token, or an empty string if tokens need none."""
-        return self._random_prefix() if self.tokens.needs_prefix else ""
-
-    def _random_prefix(self) -> str:
+        """Return the random letters of a simple token."""
         return "".join(PREFIX_LETTERS[self._random(len(PREFIX_LETTERS))] for _ in range(PREFIX_LENGTH))
 
     def rescue_token(self, name: str) -> str:
         """Return a token that no other member accepts, as they would a signed one."""
-        return self.rescue_tokens.assign(
-            name, self.store.revision, self._random_prefix(), 1, requested_here=True
-        )
+        return self.rescue_tokens.assign(name, self.store.revision, self.new_token_prefix(), 1)
 
     def when_applied(self, index: int, work: Callable[[], None], request_bytes: int = 0) -> None:
-        """Call ``work``, which keeps a request, once the entry at ``index`` is applied.
+        """Call ``work``, which keeps a request, once the token of the entry at ``index`` is known.
 
         It is also called once this member has confirmed that it is up to date, or after a timeout.
 
@@ -149,7 +147,8 @@ class Auth:
         now, applied, confirmed = self._timers.time(), self._position.applied_index, self._confirmed_read
         due, waiting = [], []
         for call in self._waiting:
-            if call.token_index <= applied or call.next_read <= confirmed or call.deadline <= now:
+            is_known = call.token_index <= applied or call.token_index in self.assigned_early
+            if is_known or call.next_read <= confirmed or call.deadline <= now:
                 due.append(call)
             else:
                 waiting.append(call)

@@ -47,14 +47,27 @@ class Proposer:
         Raises:
             EtcdError: ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, or a refusal.
         """
-        if self.is_stopped:
-            raise errors.ERR_STOPPED
-        if not self.position.integrity.may_acknowledge:
-            raise self.position.integrity.refusal()
+        self.check_may_acknowledge()
         if self.is_full():
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
         gap = self.raft.commit - self.position.applied_index
         self.proposals.propose(number, body, done, gap, parsed, identity)
+
+    def check_may_acknowledge(self) -> None:
+        """Raise ERR_STOPPED, or the refusal of a member that may not acknowledge writes."""
+        if self.is_stopped:
+            raise errors.ERR_STOPPED
+        if not self.position.integrity.may_acknowledge:
+            raise self.position.integrity.refusal()
+
+    def propose_vital(self, number: int, body: bytes, done: Done) -> None:
+        """Propose a small request ahead of the queue, however full it is. The caller limits them."""
+        data = [self.proposals.register(number, body, done)]
+        try:
+            self.raft.propose(data)
+        except ProposalDropped:
+            self.proposals.repeat(data)
+        self.schedule_round()
 
     def is_full(self) -> bool:
         """Return whether so many entries wait to be applied that this member must take no more."""

@@ -162,5 +162,5 @@ def test_the_identity_of_an_entry_has_no_other_fields():
 
 def test_only_a_valid_signed_token_has_an_owner():
     tokens = JwtTokens(make_keys("HS256", b"", b"k" * 32), 60.0, float)
-    token = tokens.assign("ann", 3, "", 9, requested_here=True)
+    token = tokens.assign("ann", 3, "", 9)
     assert (tokens.owner_of(token), tokens.owner_of(token[:-4]), tokens.index_of(token)) == ("ann", "", 0)

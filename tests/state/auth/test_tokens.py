@@ -53,7 +53,7 @@ def test_simple_tokens_are_valid_while_in_use(steps: list[tuple[Any, ...]]) -> N
     known: dict[str, tuple[str, float]] = {}
     for step in steps:
         if step[0] == "assign":
-            token = tokens.assign(step[1], 3, f"letters{step[2]}", step[2], requested_here=False)
+            token = tokens.assign(step[1], 3, f"letters{step[2]}", step[2])
             assert token == f"letters{step[2]}.{step[2] - 1}"
             known[token] = (step[1], clock.now + 30)
         elif step[0] == "identify":
@@ -80,19 +80,19 @@ def test_very_many_expired_tokens_are_removed_in_steps() -> None:
     clock = Clock()
     tokens = SimpleTokens(clock, 30)
     for index in range(1000):
-        tokens.assign("u", 1, f"p{index}", 1, requested_here=False)
+        tokens.assign("u", 1, f"p{index}", 1)
     clock.now += 31
-    tokens.assign("u", 1, "q", 1, requested_here=False)
+    tokens.assign("u", 1, "q", 1)
     assert len(tokens) > 800
     for index in range(20):
-        tokens.assign("u", 1, f"r{index}", 1, requested_here=False)
+        tokens.assign("u", 1, f"r{index}", 1)
     assert len(tokens) == 21
 
 
 def test_a_report_does_not_prolong_the_life_of_a_token() -> None:
     clock = Clock()
     tokens = SimpleTokens(clock, 30)
-    token = tokens.assign("u", 1, "p", 1, requested_here=False)
+    token = tokens.assign("u", 1, "p", 1)
     clock.now += 20
     assert (tokens.owner_of(token), tokens.owner_of("other.0")) == ("u", "")
     clock.now += 20
@@ -101,9 +101,9 @@ def test_a_report_does_not_prolong_the_life_of_a_token() -> None:
 
 def test_the_least_recently_used_token_is_evicted() -> None:
     tokens = SimpleTokens(Clock(), 30, max_tokens=2)
-    first, second = (tokens.assign("u", 1, letters, 7, requested_here=True) for letters in "ab")
+    first, second = (tokens.assign("u", 1, letters, 7) for letters in "ab")
     assert tokens.identify(first, 1) is not None
-    tokens.assign("u", 1, "c", 7, requested_here=True)
+    tokens.assign("u", 1, "c", 7)
     assert tokens.identify(second, 1) is None
     assert tokens.identify(first, 1) is not None
 
@@ -130,7 +130,7 @@ def test_a_simple_token_tells_its_log_index(token: str, index: int) -> None:
 
 def test_members_accept_each_others_numbers() -> None:
     new, old = SimpleTokens(Clock(), 30), SimpleTokens(Clock(), 30, has_old_peers=lambda: True)
-    told = [tokens.assign("u", 1, "letters", 7, requested_here=True) for tokens in (new, old)]
+    told = [tokens.assign("u", 1, "letters", 7) for tokens in (new, old)]
     assert told == ["letters.6", "letters.7"]
     assert (new.index_of(told[0]), old.index_of(told[1])) == (7, 7)
     assert all(tokens.identify(token, 1) for tokens in (new, old) for token in told)
@@ -139,13 +139,13 @@ def test_members_accept_each_others_numbers() -> None:
 def test_a_token_without_letters_is_invalid() -> None:
     """While ``--auth-token`` is changed member by member, some of them choose no letters."""
     tokens = SimpleTokens(Clock(), 30)
-    token = tokens.assign("root", 1, "", 7, requested_here=False)
+    token = tokens.assign("root", 1, "", 7)
     assert not any(tokens.identify(guessed, 1) for guessed in (token, "", ".", ".7"))
 
 
 def test_disabled_tokens_reject_logins() -> None:
     with pytest.raises(EtcdError) as refused:
-        NoTokens().assign("u", 1, "", 1, requested_here=True)
+        NoTokens().assign("u", 1, "", 1)
     assert refused.value == ERR_AUTH_FAILED()
     assert NoTokens().identify("anything", 1) is None
 
@@ -206,7 +206,7 @@ def test_every_method_signs_and_verifies(method: str) -> None:
     clock = Clock()
     public, private = keys_for(method)
     signer = JwtTokens(make_keys(method, b"", private), 60, clock)
-    token = signer.assign("alice", 9, "", 5, requested_here=True)
+    token = signer.assign("alice", 9, "", 5)
     assert jwt.get_unverified_header(token)["alg"] == method
     claims = jwt.decode(token, options={"verify_signature": False})
     assert claims == {"username": "alice", "revision": 9, "exp": 1060}
@@ -216,15 +216,10 @@ def test_every_method_signs_and_verifies(method: str) -> None:
         verifier = JwtTokens(make_keys(method, public, b""), 60, clock)
         assert verifier.identify(token, 77) == Identity("alice", 9)
         with pytest.raises(EtcdError) as refused:
-            verifier.assign("alice", 9, "", 5, requested_here=True)
+            verifier.assign("alice", 9, "", 5)
         assert refused.value == ERR_VERIFY_ONLY()
     clock.now = 1060
     assert signer.identify(token, 77) is None
-
-
-def test_only_the_requested_member_signs_a_token() -> None:
-    signer = JwtTokens(make_keys("HS256", b"", b"s" * 64), 60, Clock())
-    assert signer.assign("alice", 9, "", 5, requested_here=False) == ""
 
 
 def forged(header: dict[str, Any], claims: Any) -> str:
@@ -310,7 +305,7 @@ def test_a_short_key_is_reported_as_weak() -> None:
     with warnings.catch_warnings():
         keys = make_keys("HS256", b"", b"short")
         assert keys.weak
-        token = JwtTokens(keys, 60, Clock()).assign("u", 1, "", 1, requested_here=True)
+        token = JwtTokens(keys, 60, Clock()).assign("u", 1, "", 1)
         assert JwtTokens(keys, 60, Clock()).identify(token, 1) == Identity("u", 1)
     assert not make_keys("HS256", b"", b"s" * 64).weak
 
@@ -334,7 +329,7 @@ def test_cached_signatures_give_the_results_of_an_uncached_twin(steps):
     cached = JwtTokens(make_keys("HS256", b"", secrets[0]), 30, clock)
     for action, number in steps:
         if action == "issue":
-            issued.append(cached.assign(f"user{number}", number, "", 0, requested_here=True))
+            issued.append(cached.assign(f"user{number}", number, "", 0))
             early = {"username": "early", "revision": 1, "nbf": clock.now + number}
             issued.append(jwt.encode(early, cached.keys.signing))
         elif action == "pass":

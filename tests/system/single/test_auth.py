@@ -323,7 +323,7 @@ def test_an_election_only_delays_a_login(
     elections = [errors.ERR_LEADER_CHANGED(), errors.ERR_LEADER_CHANGED()]
     read = inside.node.reader.linearizable_read
 
-    async def read_after_elections() -> None:
+    async def read_after_elections(**options) -> None:
         if elections:
             raise elections.pop()
         await read()

@@ -2,8 +2,9 @@
 
 The log contains no password, except if the cluster may have members of etcd 3.4 (``_password_for_log``). A
 new password is hashed here, and the log entry of Authenticate only names the user whose password was right.
-If users change during the comparison, it is repeated. Source: etcd ``server/etcdserver/api/v3rpc/auth.go``,
-``server/etcdserver/v3_server.go`` (Authenticate, UserAdd, UserChangePassword).
+If users change during the comparison, it is repeated. ``server/logins.py`` says what a login waits for.
+Source: etcd ``server/etcdserver/api/v3rpc/auth.go``, ``server/etcdserver/v3_server.go`` (Authenticate,
+UserAdd, UserChangePassword).
 """
 
 import asyncio
@@ -27,13 +28,12 @@ from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import UnaryHandler
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from kvorum.server.auth import Auth
+from kvorum.server.logins import Logins
 from kvorum.server.passwords import MAX_PASSWORD_BYTES, PasswordHasher
 from kvorum.server.reads.reader import Reader
 from kvorum.server.versions.cluster_version import MIN_CLUSTER_VERSION, Version, parse_version
 from kvorum.state import request_numbers
-from kvorum.state.apply.auth import WANTS_TOKEN
 from kvorum.state.auth.coverage import is_valid_permission_range
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, ROOT, check_name
@@ -80,6 +80,7 @@ class AuthService:
     reader: Reader
     cluster: Cluster
     auth: Auth
+    logins: Logins
     passwords: PasswordHasher
     blocking_calls: BlockingCalls
     log: Logger
@@ -238,7 +239,7 @@ class AuthService:
         if not self.writes.proposer.position.integrity.may_acknowledge:
             return await self._authenticate_for_rescue(call, name, password)
         # An election must not fail a login, because etcd's client then gives up the watch that it reopens.
-        await self.reader.catch_up()
+        await self.logins.catch_up(name)
         while True:
             hashed = self._password_of(name, call)
             revision = self.gate.users.revision
@@ -246,12 +247,9 @@ class AuthService:
                 self.log.info("invalid password", user_name=name)
                 self.gate.refusals.count_login(name, call.peer, is_user=True)
                 raise errors.ERR_AUTH_FAILED
-            entry = InternalAuthenticateRequest(name=name, simple_token=self.auth.new_token_prefix())
-            answer = await self._apply(
-                request_numbers.AUTHENTICATE, entry.SerializeToString(), b"", WANTS_TOKEN
-            )
+            response = await self.logins.issue_token(name)
             if revision == self.gate.users.revision:
-                return answer
+                return self.responder.header(self.reader.revision) + response
             self.log.info("revision when password checked became stale; retrying")
 
     async def _authenticate_for_rescue(self, call: UnaryCall, name: str, password: bytes) -> bytes:
@@ -296,11 +294,7 @@ class AuthService:
         """Apply the request of a call that has waited. Its user may have lost the role root meanwhile."""
         user = self.gate.log_identity(call)
         self.gate.check_entry(number, body, None, user)
-        return await self._apply(number, body, user)
-
-    async def _apply(self, number: int, body: bytes, user: bytes, parsed: object = None) -> bytes:
-        """Propose a request, wait until it is applied, and return the response. Raises EtcdError."""
-        result = await apply_request(self.writes.proposer, number, body, user, parsed)
+        result = await apply_request(self.writes.proposer, number, body, user)
         return self.responder.header(result.revision or self.reader.revision) + result.body
 
 

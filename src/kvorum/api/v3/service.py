@@ -17,6 +17,7 @@ from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
 from kvorum.net.grpc.server import StreamCall, UnaryCall, unreadable_message
 from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.rpc_pb2 import TxnRequest
+from kvorum.runtime.callbacks import settle
 from kvorum.server.header import Header
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Done, ProposeWrite
@@ -162,21 +163,14 @@ def _run_deferred(call: UnaryCall, read: Read, error: EtcdError | None) -> None:
     call.run_deferred(partial(read, error))
 
 
-async def apply_request(
-    proposer: Proposer, number: int, body: bytes, user: bytes, parsed: object = None
-) -> Result:
+async def apply_request(proposer: Proposer, number: int, body: bytes, user: bytes) -> Result:
     """Propose a request and wait until it is applied.
 
     Raises:
         EtcdError: the error of the applied request, or as ``Proposer.propose``.
     """
     applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-
-    def done(result: Result) -> None:
-        if not applied.done():
-            applied.set_result(result)
-
-    proposer.propose(number, body, done, parsed, user)
+    proposer.propose(number, body, partial(settle, applied), None, user)
     result = await applied
     if result.error is not None:
         raise result.error

@@ -133,7 +133,7 @@ class Peer:
         self.applies_v2: bool | None = None
         """Whether the member applies v2 requests from the log; None until it connects."""
         self.is_kvorum = False
-        """Whether the member is known to run Kvorum, from a request or a stream. All messages come in these."""
+        """Whether the member is known to run Kvorum, from its last request or stream."""
         self.has_old_tokens = False
         """Whether the member numbers simple tokens as etcd did up to 3.5.2."""
         link.log.info("started remote peer", remote_peer_id=link.name)

@@ -144,6 +144,7 @@ class V3Api:
             reader=reader,
             cluster=cluster,
             auth=node.auth,
+            logins=node.logins,
             passwords=passwords,
             blocking_calls=logins,
             log=self._log,

@@ -27,7 +27,7 @@ from kvorum.net.http1.router import Route
 from kvorum.net.http1.types import ExtraInfo, HttpRequest, HttpResponse, error_response
 from kvorum.net.metering import Tally
 from kvorum.net.sockets import end_sending
-from kvorum.net.vital import ALL_HTTP
+from kvorum.net.vital import ALL_HTTP, LOGIN_HTTP
 from kvorum.runtime import scheduler
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import paced
@@ -149,7 +149,10 @@ class HttpConnection(asyncio.Protocol):
         if self._server.sweeper is None:
             self._server.start_sweeping(self._loop)
         if self._current is None and self._parser.request is None and not self._scheduled:
-            self._lane = self._lanes.vital if data.startswith(self._server.vital) else self._lanes.requests
+            if data.startswith(self._server.vital):
+                self._lane = self._lanes.vital
+            else:
+                self._lane = self._lanes.logins if data.startswith(LOGIN_HTTP) else self._lanes.requests
         self._parser.ahead += data
         if not self._scheduled:
             self._scheduled = True

@@ -73,8 +73,8 @@ class Reader:
         if error is not None:
             raise copy(error)  # the reads of a batch share the error, and this frame refers to it
 
-    async def catch_up(self) -> None:
+    async def catch_up(self, *, is_health_check: bool = False) -> None:
         """Do a ``linearizable_read`` that an election only delays. Raises the other errors of that call."""
         while True:
             with suppress(ERR_LEADER_CHANGED):
-                return await self.linearizable_read()
+                return await self.linearizable_read(is_health_check=is_health_check)

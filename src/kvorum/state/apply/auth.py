@@ -82,14 +82,6 @@ _NEED_ADMIN: Final = frozenset(
 
 
 @final
-class WantsToken:
-    """Marks an Authenticate request that this member has proposed. Its client waits for the token."""
-
-
-WANTS_TOKEN: Final = WantsToken()
-
-
-@final
 class AuthApplier:
     """Applies the requests of the Auth service, and checks the permissions for all other requests.
 
@@ -221,8 +213,11 @@ class AuthApplier:
         response = AuthStatusResponse(enabled=store.enabled, authRevision=store.revision)
         return self._revision(), response.SerializeToString()
 
-    def _authenticate(self, body: bytes, parsed: object) -> tuple[int, bytes]:
-        """Issue a token. The password was checked before the proposal, and is not part of the entry."""
+    def _authenticate(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        return self._revision(), self.log_in(body, self._index())
+
+    def log_in(self, body: bytes, index: int) -> bytes:
+        """Assign the token of an entry whose proposer has checked the password. Returns the response."""
         request = _parse(InternalAuthenticateRequest, body)
         if not self.store.enabled:
             raise errors.ERR_AUTH_NOT_ENABLED
@@ -230,15 +225,11 @@ class AuthApplier:
         user = self.store.user(name)
         if user is None or user.options.no_password:
             raise errors.ERR_AUTH_FAILED
-        token = self._tokens.assign(
-            name,
-            self.store.revision,
-            text(request.simple_token),
-            self._index(),
-            requested_here=parsed is WANTS_TOKEN,
-        )
+        if not self._tokens.is_logged:  # etcd logs all logins
+            return b""
+        token = self._tokens.assign(name, self.store.revision, text(request.simple_token), index)
         self._log.debug("authenticated a user", user_name=name)
-        return self._revision(), AuthenticateResponse(token=token).SerializeToString()
+        return AuthenticateResponse(token=token).SerializeToString()
 
     # --- users --------------------------------------------------------------------------------------------
 

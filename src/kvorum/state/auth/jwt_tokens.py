@@ -165,7 +165,7 @@ def parse_ttl(options: Mapping[str, str]) -> float:
 class JwtTokens:
     """Signed tokens. ``keys`` may be replaced at any time; ``wall_clock`` returns seconds since 1970."""
 
-    needs_prefix = False
+    is_logged = False
 
     def __init__(self, keys: JwtKeys, ttl_seconds: float, wall_clock: Callable[[], float]) -> None:
         self._ttl_seconds: Final = ttl_seconds
@@ -218,14 +218,12 @@ class JwtTokens:
         """Return 0: signed tokens have no log index."""
         return 0
 
-    def assign(self, username: str, revision: int, prefix: str, index: int, *, requested_here: bool) -> str:
-        """Sign a token if this member received the request; otherwise return an empty text.
+    def assign(self, username: str, revision: int, prefix: str, index: int) -> str:
+        """Sign a token.
 
         Raises:
             EtcdError: ERR_VERIFY_ONLY.
         """
-        if not requested_here:
-            return ""
         keys = self.keys
         if keys.signing is None:
             raise ERR_VERIFY_ONLY

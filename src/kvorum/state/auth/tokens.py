@@ -29,8 +29,8 @@ _SWEPT_AT_ONCE: Final = 100
 class TokenProvider(Protocol):
     """A kind of tokens (etcd ``auth.TokenProvider``)."""
 
-    needs_prefix: bool
-    """Whether the member that checks a password chooses random letters for the token."""
+    is_logged: bool
+    """Whether a login needs a log entry, with random letters for the token."""
 
     def are_signed_elsewhere(self) -> bool:
         """Return whether the member only verifies tokens, which another service issues."""
@@ -47,10 +47,8 @@ class TokenProvider(Protocol):
     def index_of(self, token: str) -> int:
         """Return the log index at which the token was assigned, 0 if the token has none."""
 
-    def assign(self, username: str, revision: int, prefix: str, index: int, *, requested_here: bool) -> str:
-        """Assign a token to a user when the entry at ``index`` is applied.
-
-        ``requested_here`` means that a client of this member waits for the token.
+    def assign(self, username: str, revision: int, prefix: str, index: int) -> str:
+        """Assign a token to a user at an auth revision. ``prefix`` and ``index`` are those of its entry.
 
         Raises:
             EtcdError: this member cannot create tokens.
@@ -86,7 +84,7 @@ class SimpleTokens:
     token to the end.
     """
 
-    needs_prefix = True
+    is_logged = True
 
     def __init__(
         self,
@@ -149,7 +147,7 @@ class SimpleTokens:
         """The difference between the index of a token's entry and the number in the token."""
         return 0 if self._has_old_peers() else 1
 
-    def assign(self, username: str, revision: int, prefix: str, index: int, *, requested_here: bool) -> str:
+    def assign(self, username: str, revision: int, prefix: str, index: int) -> str:
         """Assign the token of an entry to a user.
 
         A member with another kind of tokens chooses no letters. Such a token would be easy to guess.
@@ -158,6 +156,7 @@ class SimpleTokens:
         if not prefix:
             return token
         self._sweep()
+        self._tokens.pop(prefix, None)
         if len(self._tokens) >= self._max_tokens:
             del self._tokens[next(iter(self._tokens))]
         self._tokens[prefix] = _SimpleToken(Identity(username, revision), self._clock() + self._ttl_seconds)
@@ -185,7 +184,7 @@ class SimpleTokens:
 class NoTokens:
     """No tokens (``--auth-token=''``): clients can authenticate only by certificate (etcd ``nop.go``)."""
 
-    needs_prefix = False
+    is_logged = False
 
     def are_signed_elsewhere(self) -> bool:
         """Return False."""
@@ -207,7 +206,7 @@ class NoTokens:
         """Return 0: tokens are disabled."""
         return 0
 
-    def assign(self, username: str, revision: int, prefix: str, index: int, *, requested_here: bool) -> str:
+    def assign(self, username: str, revision: int, prefix: str, index: int) -> str:
         """Reject the login: tokens are disabled.
 
         Raises:
