@@ -246,7 +246,6 @@ REVIEWED = {
     nested_function: {
         "api/json/from_json": ("_converter _limited", _CAN_WAIT),
         "api/json/handlers": ("_websocket", _CAN_WAIT),
-        "api/v3/service": ("apply_request", _CAN_WAIT),
         "net/grpc/protocol": ("lost", _CAN_WAIT),
         "runtime/memory": ("__init__", _CAN_WAIT),
         "runtime/scheduler": ("wake", _CAN_WAIT),

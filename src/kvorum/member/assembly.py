@@ -29,7 +29,7 @@ from kvorum.server.integrity import Integrity
 from kvorum.server.key_observers import KeyObservers
 from kvorum.server.leases.backlog import LeaseBacklog
 from kvorum.server.leases.keeper import LeaseClock, Leases
-from kvorum.server.logins import Logins
+from kvorum.server.logins import VitalLogins
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.node import Node
 from kvorum.server.observe.durations import NodeTimes
@@ -172,7 +172,7 @@ class _Parts:
             reader=self.reader,
             header=self.header,
             leases=self.leases,
-            logins=Logins(self.auth, self.proposer, self.reader),
+            logins=VitalLogins(self.auth, self.proposer, self.reader),
             watch_hub=self.watch_hub,
             key_observers=self.key_observers,
             reconfigure=self._reconfigure(stop_after_removal),

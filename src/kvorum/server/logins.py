@@ -53,7 +53,7 @@ _EVERYONE: Final = ""
 
 
 @final
-class Logins:
+class VitalLogins:
     """Finds the changes of users and the logins among the committed entries, reading each at most once."""
 
     def __init__(self, auth: Auth, proposer: Proposer, reader: Reader) -> None:

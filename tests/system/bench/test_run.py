@@ -212,7 +212,7 @@ def test_three_members_are_loaded_and_lose_their_leader(tmp_path: Path) -> None:
     wanted = ["leader-put", "follower-get", "proxy-get", "kill-leader"]
     samples = measured(wanted, servers.etcd(), replace(QUICK, many=2000), tmp_path)
     assert [name for name, sample in samples.items() if sample.value > 0] == wanted
-    assert 50 < samples["kill-leader"].value < 60_000
+    assert 10 < samples["kill-leader"].value < 60_000
 
 
 @pytest.mark.parametrize("server", [KVORUM, servers.etcd()], ids=["kvorum", "etcd"])

@@ -326,7 +326,7 @@ def test_an_election_only_delays_a_login(
     async def read_after_elections(**options) -> None:
         if elections:
             raise elections.pop()
-        await read()
+        await read(**options)
 
     monkeypatch.setattr(inside.node.reader, "linearizable_read", read_after_elections)
     users.log_in("alice", "alice")

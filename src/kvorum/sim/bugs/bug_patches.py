@@ -637,7 +637,7 @@ def raise_for_dropped_line(original: Function) -> Function:
 def skip_catching_up(_original: Function) -> Function:
     """Do not wait for the entries that the leader has committed."""
 
-    async def catch_up(_reader: Any) -> None:
+    async def catch_up(_reader: Any, **_options: bool) -> None:
         pass
 
     return catch_up
