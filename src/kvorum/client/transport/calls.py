@@ -27,16 +27,18 @@ class SingleCall(ClientCall):
     def __init__(self, future: asyncio.Future[End], max_message_bytes: int) -> None:
         super().__init__(max_message_bytes)
         self.future: Final = future
-        self.answer: bytes | None = None
+        self.answer: bytes | memoryview | None = None
         self.range_request = b"", b""
         """The request and the metadata of a read that other members may get."""
         self.patience_seconds = 0.0
         """How long that read waits for a silent member before the next one gets it."""
 
-    def message(self, data: bytes) -> None:
-        """Keep the answer."""
+    def message(self, data: bytes | memoryview) -> None:
+        """Keep the answer. A large one is not copied."""
         self.answer = data
         self.unread = 0
+
+    assembled = message
 
     def ended(self, end: End) -> None:
         """Wake the caller."""

@@ -223,7 +223,7 @@ class MemberPool:
         repeatable: bool = False,
         endpoint: str | None = None,
         route: Router | None = None,
-    ) -> bytes:
+    ) -> bytes | memoryview:
         """Make a call with a single response.
 
         Args:

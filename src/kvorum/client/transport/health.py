@@ -78,7 +78,7 @@ async def _call(
     call = SingleCall(asyncio.get_running_loop().create_future(), limits.MESSAGE_BYTES)
     connection.start(call, path, metadata, request, last=True)
     try:
-        return await call.future, call.answer or b""
+        return await call.future, bytes(call.answer or b"")
     except asyncio.CancelledError:
         if not call.closed:
             connection.cancel(call)

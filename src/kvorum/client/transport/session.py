@@ -313,7 +313,7 @@ class ClientSession:
         timeout_seconds: float | None,
         repeatable: bool,
         endpoint: str | None,
-    ) -> bytes:
+    ) -> bytes | memoryview:
         """Make a call with the user's token and these header fields. Log in again if the token is old."""
         channel = self.channel
         started, left = channel.loop.time(), timeout_seconds
@@ -507,7 +507,7 @@ def _remaining(timeout_seconds: float | None, started: float) -> float | None:
     return None if timeout_seconds is None else max(0.0, timeout_seconds - (_now() - started))
 
 
-def decode(response: type[R], data: bytes) -> R:
+def decode(response: type[R], data: bytes | memoryview) -> R:
     """Parse an answer.
 
     Raises:

@@ -72,7 +72,7 @@ class HttpEndpoints:
             return _health_response(request, "no connection to proxy")
 
         async def read(message: bytes) -> bytes:
-            return await itself.unary(_RANGE, message, timeout_seconds=_READ_SECONDS)
+            return bytes(await itself.unary(_RANGE, message, timeout_seconds=_READ_SECONDS))
 
         reason = await _read_failure(read)
         if not reason and not await _can_watch(itself):

@@ -133,7 +133,7 @@ class Upstream:
         history = self.history
         known, restores = history.revision, history.restores
         with self._route(method) as route:
-            answer = await self._pool.unary(
+            received = await self._pool.unary(
                 method,
                 message,
                 metadata=_encode(metadata),
@@ -141,6 +141,7 @@ class Upstream:
                 repeatable=repeatable,
                 route=route,
             )
+        answer = bytes(received)
         if method.startswith(_CHANGING_KEYS):
             header = header_of(answer)
             is_behind = header.revision < known and restores == history.restores
