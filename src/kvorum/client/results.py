@@ -71,6 +71,44 @@ def key_value(kv: kv_pb2.KeyValue) -> KeyValue:
 
 
 @final
+class _Messages(Sequence[KeyValue]):
+    """The key-values of a response, each created when it is read.
+
+    Most callers iterate once. A list would cost them half as much again, because the garbage collector scans
+    its items while it grows. So only a second iteration creates one.
+    """
+
+    __slots__ = ("_kept", "_messages", "_was_iterated")
+
+    def __init__(self, messages: Sequence[kv_pb2.KeyValue]) -> None:
+        self._messages = messages
+        self._was_iterated = False
+        self._kept: list[KeyValue] = []
+
+    def __getitem__(self, index: Any) -> Any:
+        found = self._messages[index]
+        return list(_Messages(found)) if isinstance(index, slice) else key_value(found)
+
+    def __len__(self) -> int:
+        return len(self._messages)
+
+    def __iter__(self) -> Iterator[KeyValue]:
+        # This is ``key_value`` for each message, without a call of a Python function.
+        kvs = map(_new_tuple, repeat(KeyValue), map(_fields_of, self._messages))
+        if not self._was_iterated:
+            self._was_iterated = True
+            return kvs
+        self._kept = self._kept or list(kvs)
+        return iter(self._kept)
+
+    def __repr__(self) -> str:
+        return repr(list(self))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return list, (list(self),)
+
+
+@final
 class KeyValues(Sequence[KeyValue]):
     """The result of a range: a sequence of key-values, and what the member says about the range.
 
@@ -109,9 +147,7 @@ class KeyValues(Sequence[KeyValue]):
 
 def key_values(response: rpc_pb2.RangeResponse) -> KeyValues:
     """Return the response to a range as a value."""
-    # This is ``key_value`` for each message, without a call of a Python function.
-    kvs = list(map(_new_tuple, repeat(KeyValue), map(_fields_of, response.kvs)))
-    return KeyValues(kvs, response.count, response.more, response.header.revision)
+    return KeyValues(_Messages(response.kvs), response.count, response.more, response.header.revision)
 
 
 @final
