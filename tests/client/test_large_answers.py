@@ -1,6 +1,8 @@
-"""Watches whose answers have very many events, or are too large."""
+"""Ranges with many keys, and watches whose answers have very many events, or are too large."""
 
 import asyncio
+import copy
+import pickle
 import time
 from typing import Final
 
@@ -42,6 +44,25 @@ def test_the_deletion_of_very_many_keys_arrives_soon_and_in_steps(start_member: 
 def _large_revisions(client: Client, name: str) -> int:
     """Write 5 MB in five revisions, and return the first one."""
     return min(client.put(f"{name}/{number}", "v" * 1_000_000).revision for number in range(5))
+
+
+def test_a_range_is_a_plain_sequence_however_it_is_read(member: Member) -> None:
+    with Client(member.endpoint) as client:
+        _large_revisions(client, "plain")
+        found = client.range(prefix("plain/"))
+        kvs = [client.get(f"plain/{number}") for number in range(5)]
+    begun = iter(found)
+    assert next(begun) == kvs[0]
+    assert [list(found) for _ in range(3)] == [kvs] * 3
+    assert list(begun) == kvs[1:]
+    for part in (slice(None), slice(1, -1), slice(None, None, -2), slice(9, None)):
+        assert found[part] == kvs[part]
+    assert (found[-1], found.index(kvs[2]), kvs[3] in found) == (kvs[-1], 2, True)
+    assert list(reversed(found)) == kvs[::-1]
+    assert repr(found).startswith(f"KeyValues({kvs!r}, total=5")
+    assert list(pickle.loads(pickle.dumps(found))) == list(copy.deepcopy(found)) == kvs
+    with pytest.raises(IndexError):
+        found[5]
 
 
 def test_an_answer_above_the_clients_limit_comes_in_parts(member: Member) -> None:

@@ -514,7 +514,7 @@ def decode(response: type[R], data: bytes | memoryview) -> R:
         EtcdError: It is no such message.
     """
     try:
-        return response.FromString(data)
+        return response.FromString(data)  # type: ignore[arg-type]  # every parser takes a memoryview
     except DecodeError as error:
         raise EtcdError(INTERNAL, f"grpc: failed to unmarshal the received message: {error}") from None
 
