@@ -10,6 +10,7 @@ COMMANDS: Final = {
     "bench": "--quick",
     "bench.python_clients": "--rounds=1 --no-record",
     "bench.python_clients --asyncio": "--rounds=1 --no-record",
+    "bench.commands": "--no-record",
     "bench.queues": "--others no --jobs=100",
     "bench.memory": "--seconds=3",
     "bench.lifetime": "--megabytes=10",
