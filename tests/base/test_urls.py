@@ -2,6 +2,7 @@
 
 import pytest
 
+from kvorum.base.host_port import split_host_port
 from kvorum.base.urls import (
     Url,
     check_bind_urls,
@@ -10,7 +11,6 @@ from kvorum.base.urls import (
     parse_cluster,
     parse_url,
     parse_urls,
-    split_host_port,
 )
 
 

@@ -14,7 +14,7 @@ from kvorum.diagnosis.leases import LeaseSample
 from kvorum.diagnosis.members import GivenEndpoints
 from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.diagnosis.shell import Shell
-from kvorum.net.tls.expiry import CertificateExpiry, expiries_in
+from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_in
 from kvorum.proto.checkup_pb2 import VitalsResponse
 from kvorum.server.observe.slow_syncs import SlowSyncs
 from tests.support.certificates import DAY, Authority

@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from kvorum.base.golang import json_string
+from kvorum.base.go_json import json_string
 from kvorum.base.untracked import untracked
-from kvorum.net.tls import TlsInfo
 from kvorum.net.tls.contexts import server_context
+from kvorum.net.tls.info import TlsInfo
 from kvorum.proto import rpc_pb2
 from kvorum.runtime.scheduler import scheduler_of
 from tests.support.certificates import Authority

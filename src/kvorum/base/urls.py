@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from kvorum.base.golang import quote
+from kvorum.base.host_port import join_host_port, split_host_port
 
 SCHEMES: Final = ("http", "https", "unix", "unixs")
 _SCHEME: Final = r"[A-Za-z][A-Za-z0-9+.-]*"
@@ -65,41 +66,12 @@ class Url:
         return self.scheme in ("unix", "unixs")
 
 
-def split_host_port(address: str) -> tuple[str, str]:
-    """Split ``host:port`` or ``[host]:port``. Raises ValueError with Go's text."""
-    colon = address.rfind(":")
-    if colon < 0:
-        raise ValueError(f"address {address}: missing port in address")
-    if address.startswith("["):
-        end = address.find("]")
-        if end < 0:
-            raise ValueError(f"address {address}: missing ']' in address")
-        if end + 1 != colon:
-            problem = "too many colons" if address[end + 1 : end + 2] == ":" else "missing port"
-            raise ValueError(f"address {address}: {problem} in address")
-        host = address[1:end]
-    else:
-        host = address[:colon]
-        if ":" in host:
-            raise ValueError(f"address {address}: too many colons in address")
-    port = address[colon + 1 :]
-    for bracket in "[]":
-        if bracket in host + port:
-            raise ValueError(f"address {address}: unexpected '{bracket}' in address")
-    return host, port
-
-
 def _is_host_and_port(address: str) -> bool:
     try:
         split_host_port(address)
     except ValueError:
         return False
     return True
-
-
-def join_host_port(host: str, port: int | str) -> str:
-    """Return ``host:port``, with brackets around an IPv6 address."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def is_ip_address(host: str) -> bool:

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple, final
 
-from kvorum.base.urls import split_host_port
+from kvorum.base.host_port import split_host_port
 from kvorum.client.transport.hidden import hidden_urls
 
 DEFAULT_PORT = 2379

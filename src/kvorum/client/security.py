@@ -12,7 +12,6 @@ from typing import Final, NamedTuple, TypeVar, cast, final
 from kvorum.client.address import Address
 from kvorum.client.threads.portal import is_too_late_for_threads
 from kvorum.client.transport.hidden import hidden
-from kvorum.runtime.system.changing_files import FileSource
 
 T = TypeVar("T")
 
@@ -113,6 +112,8 @@ def latest_context(tls: Tls, addresses: Sequence[Address]) -> Callable[[], Await
     Raises:
         OSError: A file cannot be read, or is not a certificate.
     """
+    from kvorum.runtime.system.changing_files import FileSource  # loaded late, as in ``context_for``
+
     _refuse_contents(tls)
     files = [os.path.abspath(name) if name else "" for name in (tls.ca, tls.cert, tls.key)]  # before a chdir
     tls = tls._replace(ca=files[0], cert=files[1], key=files[2])

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, final
 
 from kvorum import errors
-from kvorum.base.golang import json_text
+from kvorum.base.go_json import json_text
 from kvorum.base.urls import parse_urls
 from kvorum.errors import known_error
 from kvorum.raft.types import (

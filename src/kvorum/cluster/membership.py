@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Final, Protocol, final
 
 from kvorum import ETCD_VERSION
-from kvorum.base.golang import json_text
+from kvorum.base.go_json import json_text
 from kvorum.base.limits import MAX_RETURNING_MEMBERS
 from kvorum.base.tables import CLUSTER_TABLE, RETURNING_KEY, V2_MEMBERS_KEY, BackendTables
 from kvorum.cluster.conf_changes import Change, MemberInfo, adding, check, members_after

@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, final
 
-from kvorum.base.golang import json_text
+from kvorum.base.go_json import json_text
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.store import V2Store

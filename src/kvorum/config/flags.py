@@ -8,7 +8,7 @@ module is pure. Source of behaviour and error texts: Go's ``flag`` package and e
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.base.duration import Duration, parse_duration
 from kvorum.base.golang import (
@@ -20,8 +20,10 @@ from kvorum.base.golang import (
     parse_uint,
     quote,
 )
-from kvorum.base.urls import Url, parse_urls
 from kvorum.config.typos import flag_hint
+
+if TYPE_CHECKING:
+    from kvorum.base.urls import Url
 
 BOOL: Final = "bool"
 UINT: Final = "uint"
@@ -38,7 +40,7 @@ LIST: Final = "list"  # comma-separated texts in their order
 GATES: Final = "gates"  # feature gates; a repeated flag adds to the earlier ones
 IGNORED: Final = "ignored"  # flags of etcd 0.4, accepted without effect
 
-Value = bool | int | Duration | str | tuple[str, ...] | tuple[Url, ...]
+Value = bool | int | Duration | str | tuple[str, ...] | tuple["Url", ...]
 
 
 class FlagError(Exception):
@@ -135,8 +137,10 @@ class Flag(NamedTuple):
         return _parse_url_list(text)
 
 
-def _parse_url_list(text: str) -> tuple[Url, ...]:
+def _parse_url_list(text: str) -> tuple["Url", ...]:
     """Parse URLs that are separated by commas. A repeated one counts once. Raises ValueError."""
+    from kvorum.base.urls import parse_urls  # imported late, because kvorumctl has no such flags
+
     parts = text.split(",")
     try:
         return tuple(dict.fromkeys(parse_urls(parts)))

@@ -11,7 +11,7 @@ from functools import partial
 from ipaddress import ip_address
 from typing import Final, final
 
-from kvorum.base.urls import join_host_port, split_host_port
+from kvorum.base.host_port import join_host_port, split_host_port
 from kvorum.client import from_environment
 from kvorum.client.address import parse_endpoints
 from kvorum.client.environment import Arguments

@@ -8,7 +8,8 @@ from contextlib import suppress
 from typing import Final, TypeAlias, final
 
 from kvorum.base.golang import parse_bool
-from kvorum.base.urls import Url, is_ip_address, is_loopback, join_host_port
+from kvorum.base.host_port import join_host_port
+from kvorum.base.urls import Url, is_ip_address, is_loopback
 from kvorum.client.transport.hidden import HiddenText
 
 Peers: TypeAlias = Mapping[str, str] | str

@@ -12,7 +12,8 @@ from typing import Final, final
 
 from kvorum.api.http.access_control import AccessController, BrowserGuard, refuse_browsers
 from kvorum.base import limits
-from kvorum.base.urls import Url, format_cluster, join_host_port
+from kvorum.base.host_port import join_host_port
+from kvorum.base.urls import Url, format_cluster
 from kvorum.config.settings import Config
 from kvorum.member.security import Security
 from kvorum.net.connection_limit import ConnectionLimit

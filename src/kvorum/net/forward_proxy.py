@@ -15,7 +15,7 @@ from binascii import b2a_base64
 from contextlib import suppress
 from typing import Final, NamedTuple, final
 
-from kvorum.base.urls import join_host_port, split_host_port
+from kvorum.base.host_port import join_host_port, split_host_port
 from kvorum.net import host_names
 
 _DEFAULT_PORT: Final = 443

@@ -14,7 +14,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final, Protocol, final
 
-from kvorum.base.urls import Url, join_host_port
+from kvorum.base.host_port import join_host_port
+from kvorum.base.urls import Url
 
 LISTEN_BACKLOG: Final = 4096
 """Connections that the kernel queues for a listener. The kernel reduces this to ``net.core.somaxconn``, which

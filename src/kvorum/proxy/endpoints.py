@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import urlsplit
 
-from kvorum.base.urls import split_host_port
+from kvorum.base.host_port import split_host_port
 from kvorum.net.tls.dial import ClientHandshake, ClientTls
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.proxy.load_balancer import GatewayEndpoint

@@ -9,7 +9,7 @@ endpoint has a weight, they take turns. Sans-IO: random numbers are an argument.
 from collections.abc import Callable, Sequence
 from typing import Final, final
 
-from kvorum.base.urls import join_host_port
+from kvorum.base.host_port import join_host_port
 
 _UNWEIGHTED_SHARE: Final = 100
 """Beside weighted endpoints, one of weight 0 is chosen once in this many times."""

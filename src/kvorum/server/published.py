@@ -5,7 +5,7 @@ adds the PUT to the entry, so that each release finds a form that it can apply. 
 ``server/etcdserver/server.go`` (publish, publishV3), ``apply_v2.go``.
 """
 
-from kvorum.base.golang import json_text
+from kvorum.base.go_json import json_text
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.proto.membership_pb2 import ClusterMemberAttrSetRequest, ClusterVersionSetRequest
 from kvorum.storage.v2.request import V2Request

@@ -17,7 +17,7 @@ import pytest
 
 from kvorum.api.v2.go_json import first_value
 from kvorum.base import limits
-from kvorum.base.golang import json_string
+from kvorum.base.go_json import json_string
 from kvorum.net.http1.connection import HttpConnection
 from tests.net.http1.serving import read_until
 from tests.support.counting.turns import MB, watched_turns

@@ -13,9 +13,10 @@ import pytest
 from kvorum.client.address import parse_address
 from kvorum.client.security import Tls, context_of, trusting
 from kvorum.client.transport.connection import ConnectionOptions, MemberConnection
-from kvorum.net.tls import ClientTls, TlsInfo
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.contexts import server_context
+from kvorum.net.tls.dial import ClientTls
+from kvorum.net.tls.info import TlsInfo
 from kvorum.telemetry.logging import Logger
 from tests.net.tls.chain_cases import ACCEPTED, CASES, DNS, ONLY_GO_ACCEPTS, leaf, root, rsa_key, text
 from tests.net.tls.test_verdicts import WAIT_SECONDS, knock

@@ -28,9 +28,12 @@ from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.listener import Listener
-from kvorum.net.tls import ServerTls, TlsInfo, common_name, handshake_queue
+from kvorum.net.tls import handshake_queue
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.dial import ClientTls, HandshakeError
+from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.net.tls.identity import common_name
+from kvorum.net.tls.info import TlsInfo
 from kvorum.telemetry.logging import Logger
 from tests.cluster.peer.test_transport import Run, run
 from tests.net.http1.serving import HOST, Serving, read_all, serving

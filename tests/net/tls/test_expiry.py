@@ -10,11 +10,13 @@ from urllib.request import urlopen
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from kvorum.net.tls import ClientTls, ServerTls, TlsInfo
 from kvorum.net.tls.certificate import Certificate
+from kvorum.net.tls.dial import ClientTls
 from kvorum.net.tls.expiry.connected_clients import ConnectedClients
 from kvorum.net.tls.expiry.dates import DAY_SECONDS, CertificateExpiry
 from kvorum.net.tls.expiry.monitor import CLIENT_PORT, ExpiryMonitor
+from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.net.tls.info import TlsInfo
 from kvorum.net.tls.selfsigned import self_signed
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems

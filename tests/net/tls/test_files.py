@@ -9,11 +9,11 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from kvorum.client.security import Tls, context_for
 from kvorum.member.tokens import Tokens
-from kvorum.net.tls import TlsError, TlsInfo
 from kvorum.net.tls.certificate import Certificate
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.contexts import server_context
 from kvorum.net.tls.files import read_certificates
+from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.revocation import RevocationList
 from kvorum.state.auth.tokens import TokenOptionsError
 from kvorum.telemetry.logging import Logger

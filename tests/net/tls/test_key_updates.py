@@ -13,8 +13,9 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpResponse
-from kvorum.net.tls import ServerTls, TlsInfo
 from kvorum.net.tls.channel import MAX_TLS_RECORDS_WITHOUT_DATA
+from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.net.tls.info import TlsInfo
 from kvorum.telemetry.logging import Logger
 from tests.net.http1.serving import HOST, Serving, read_until, serving
 from tests.support.certificates import Authority

@@ -13,11 +13,12 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.net.tls import TlsError, TlsInfo, certificate_policy
+from kvorum.net.tls import certificate_policy
 from kvorum.net.tls.certificate import Certificate
 from kvorum.net.tls.certificate_policy import address_refusal, name_refusal
 from kvorum.net.tls.client_hello import ClientHello, NotTlsError, is_whole, parse
 from kvorum.net.tls.contexts import client_context, server_context
+from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.names import CIPHER_SUITES, set_cipher_suites
 from kvorum.net.tls.revocation import RevocationList
 from kvorum.net.tls.selfsigned import self_signed

@@ -13,10 +13,10 @@ from typing import Final
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from kvorum.net.tls import TlsInfo
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.contexts import server_context
 from kvorum.net.tls.go_error_texts import explain
+from kvorum.net.tls.info import TlsInfo
 from tests.support.certificates import Authority
 
 HANDSHAKE: Final = 22

@@ -11,9 +11,10 @@ from typing import Final
 
 import pytest
 
-from kvorum.net.tls import ServerTls, TlsInfo
 from kvorum.net.tls.contexts import client_context
 from kvorum.net.tls.dial import ClientTls, HandshakeError
+from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.net.tls.info import TlsInfo
 from kvorum.telemetry.logging import Logger
 from tests.net.http1.serving import read_all, serving
 from tests.net.tls.test_connections import ASK, BOUND, client_hello, routes, secure

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.base.golang import json_string
+from kvorum.base.go_json import json_string
 from kvorum.storage.v2 import errors
 from kvorum.storage.v2.deep_json import parse, parse_deep
 from kvorum.storage.v2.errors import V2Error

@@ -11,7 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.base.duration import MILLISECOND, Duration
-from kvorum.base.golang import GoSyntaxError, human_bytes, json_text, quote, unquote
+from kvorum.base.go_json import json_text
+from kvorum.base.golang import GoSyntaxError, human_bytes, quote, unquote
 from kvorum.base.key_range import prefix_end
 from kvorum.errors import DEADLINE_EXCEEDED, UNAVAILABLE
 from kvorum.proto import kv_pb2 as mvccpb

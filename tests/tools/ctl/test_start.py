@@ -18,16 +18,23 @@ RUN = """
 import sys
 before = set(sys.modules)
 from kvorum.tools.ctl.main import main
-assert main(sys.argv[1:]) == 0
-print(*sorted(set(sys.modules) - before))
+assert main() == 0
+print(*(name for name in set(sys.modules) - before if type(sys.modules[name]).__name__ != "_LateModule"))
 """
+PYTHON_PARSER = "google.protobuf.internal.python_message"
+UNUSED = {
+    PYTHON_PARSER, "google.protobuf.text_format", "calendar", "difflib", "encodings.idna", "json", "pickle",
+    "shutil", "kvorum.client.public", "kvorum.config.feature_gates", "kvorum.runtime.system.changing_files",
+    "kvorum.telemetry.logging", "kvorum.tools.cli.help", "kvorum.tools.ctl.commands.users",
+}  # fmt: skip
 
 
-def imported(*words: str) -> set[str]:
-    """Return the modules that a command imports."""
+def imported(*words: str, **environment: str) -> set[str]:
+    """Return the modules that a command imports, without those that it only delays."""
     done = subprocess.run(
         [sys.executable, "-c", RUN, *words],
-        env=clean_environment(),
+        env=clean_environment() | environment,
+        input="\nput a b\n\n\n",
         capture_output=True,
         text=True,
         check=True,
@@ -59,16 +66,20 @@ def test_the_version_needs_no_other_packages() -> None:
     assert not modules & {"asyncio", "ssl", "logging", "kvorum.client"}
 
 
-@pytest.mark.parametrize("words", ["put a b", "get a"])
-def test_a_call_needs_only_messages_and_connections(words: str, start_member: StartMember) -> None:
-    modules = imported("--endpoints", start_member(process.kvorum()).endpoint, *words.split())
-    assert packages(modules) == {"google", "hpack", "kvorum"}
-    assert not modules & {
-        "kvorum.client.public",
-        "kvorum.tools.ctl.commands.users",
-        "kvorum.telemetry.logging",
-        "shutil",
-        "difflib",
-        "kvorum.config.feature_gates",
-        "kvorum.tools.cli.help",
-    }
+def test_a_call_needs_only_messages_and_connections(start_member: StartMember) -> None:
+    endpoint = f"--endpoints={start_member(process.kvorum()).endpoint}"
+    for words in ("put a b", "get a", "txn", "lease grant 60", "endpoint health", "member list"):
+        modules = imported(endpoint, *words.split())
+        assert packages(modules) == {"google", "hpack", "kvorum"}, words
+        assert not modules & UNUSED, words
+        assert words == "member list" or "dataclasses" not in modules, words
+
+    # A delayed module is imported when it is used, and before a command holds anything.
+    assert PYTHON_PARSER in imported(endpoint, "get", "a", PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION="python")
+    assert {PYTHON_PARSER, "calendar", "tempfile"} <= imported(endpoint, "lock", "name", "true")
+
+
+def test_a_client_with_tls_needs_nothing_of_a_listener() -> None:
+    program = "import sys, kvorum.client.security as tls; tls.trusting(); print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert not {"kvorum.net.tls.handshake_queue", "kvorum.net.tls.dial"} & set(modules)

@@ -16,7 +16,8 @@ from typing import Any, Final, TypeVar, final
 from google.protobuf.message import DecodeError
 
 from kvorum.base import limits
-from kvorum.base.golang import MAX_UINT64, json_text
+from kvorum.base.go_json import json_text
+from kvorum.base.golang import MAX_UINT64
 from kvorum.base.pieces import Piece, joined
 from kvorum.base.steps import Steps
 from kvorum.cluster.forward import (

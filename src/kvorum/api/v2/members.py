@@ -9,7 +9,8 @@ from typing import Any, Final, Protocol, final
 
 from kvorum.api.v2.go_json import error_text, kind_of, valid_text
 from kvorum.api.v2.responses import NOT_AUTHORISED, MessageError, V2Responses, method_not_allowed
-from kvorum.base.golang import MAX_UINT64, json_string
+from kvorum.base.go_json import json_string
+from kvorum.base.golang import MAX_UINT64
 from kvorum.base.urls import parse_urls
 from kvorum.cluster.conf_changes import ERR_ID_REMOVED, MemberInfo
 from kvorum.cluster.reconfigure import Confirm

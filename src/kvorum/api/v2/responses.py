@@ -9,7 +9,7 @@ from collections import deque
 from typing import Final, final
 
 from kvorum.api.v2.long_values import line_in_steps
-from kvorum.base.golang import json_string
+from kvorum.base.go_json import json_string
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, EtcdError
 from kvorum.net.http1.types import APPLICATION_JSON, NO_SNIFF, TEXT_PLAIN, HttpRequest, HttpResponse
 from kvorum.server.position import MemberPosition

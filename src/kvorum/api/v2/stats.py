@@ -9,7 +9,7 @@ from typing import Final, Protocol, final
 from kvorum.api.v2.members import MemberList
 from kvorum.api.v2.responses import MessageError
 from kvorum.base.duration import Duration
-from kvorum.base.golang import json_string
+from kvorum.base.go_json import json_string
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.server.position import MemberPosition

@@ -11,7 +11,7 @@ from typing import Final, TypeAlias, final
 
 from kvorum.api.v2.go_json import field_of, strings_of, text_of
 from kvorum.api.v2.responses import MessageError
-from kvorum.base.golang import json_string
+from kvorum.base.go_json import json_string
 
 ROOT: Final = "root"
 """The administrator, and the role that allows everything."""

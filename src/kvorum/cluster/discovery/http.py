@@ -14,7 +14,8 @@ from typing import Final, Protocol, final
 from urllib.parse import SplitResult, quote_from_bytes, urljoin, urlsplit
 
 from kvorum.base.golang import quote
-from kvorum.base.urls import Url, join_host_port
+from kvorum.base.host_port import join_host_port
+from kvorum.base.urls import Url
 from kvorum.client.security import trusting
 from kvorum.cluster.discovery.errors import UnavailableError
 from kvorum.net.host_names import Connect, connect

@@ -22,7 +22,8 @@ from dns.rdtypes.IN.A import A
 from dns.rdtypes.IN.AAAA import AAAA
 from dns.rdtypes.IN.SRV import SRV
 
-from kvorum.base.urls import Url, is_ip_address, join_host_port, split_host_port
+from kvorum.base.host_port import join_host_port, split_host_port
+from kvorum.base.urls import Url, is_ip_address
 from kvorum.net.host_names import addresses
 
 DISCOVERY_DNS_SECONDS: Final = 10.0

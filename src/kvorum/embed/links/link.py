@@ -5,7 +5,8 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final, Self, final
 
-from kvorum.base.urls import SCHEMES, Url, is_ip_address, is_loopback, join_host_port
+from kvorum.base.host_port import join_host_port
+from kvorum.base.urls import SCHEMES, Url, is_ip_address, is_loopback
 from kvorum.client.address import refuse_secrets
 from kvorum.client.transport.hidden import hidden_urls
 from kvorum.embed.contexts import Started

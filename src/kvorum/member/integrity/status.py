@@ -7,7 +7,8 @@ from enum import StrEnum
 from itertools import chain
 from typing import Any, Final, NamedTuple, TypeVar, final
 
-from kvorum.base.golang import MAX_UINT64, json_text
+from kvorum.base.go_json import json_text
+from kvorum.base.golang import MAX_UINT64
 from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.request_ids import is_self_chosen
 from kvorum.member.integrity.history import FIRST_TERM, LogMark, Marks

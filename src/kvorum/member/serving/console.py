@@ -14,8 +14,9 @@ from contextlib import AsyncExitStack, closing
 from tempfile import TemporaryDirectory
 from typing import Final, final
 
+from kvorum.base.host_port import join_host_port
 from kvorum.base.limits import HTTP1_REQUEST_SECONDS
-from kvorum.base.urls import Url, is_loopback, join_host_port
+from kvorum.base.urls import Url, is_loopback
 from kvorum.config.settings import Config
 from kvorum.console import (
     BROWSER_HEADER,

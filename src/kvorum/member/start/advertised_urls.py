@@ -12,7 +12,8 @@ from dataclasses import replace
 from typing import Final
 
 from kvorum.base.golang import quote
-from kvorum.base.urls import Url, is_ip_address, join_host_port
+from kvorum.base.host_port import join_host_port
+from kvorum.base.urls import Url, is_ip_address
 from kvorum.config.settings import Config, ConfigError
 from kvorum.net import host_names
 from kvorum.telemetry.logging import Logger

@@ -24,7 +24,8 @@ from functools import lru_cache, partial
 from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
-from kvorum.base.urls import Url, join_host_port, parse_url
+from kvorum.base.host_port import join_host_port
+from kvorum.base.urls import Url, parse_url
 from kvorum.net.host_names import Connect, connect
 from kvorum.net.http1.client_connection import (
     ClientConnection,

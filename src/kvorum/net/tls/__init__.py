@@ -21,10 +21,3 @@
 Deliberately not here: listening sockets, the protocols above TLS, and what the user named in a certificate
 may do (``api/gate.py``).
 """
-
-from kvorum.net.tls.dial import ClientTls
-from kvorum.net.tls.handshake_queue import ServerTls
-from kvorum.net.tls.identity import common_name
-from kvorum.net.tls.info import TlsError, TlsInfo
-
-__all__ = ["ClientTls", "ServerTls", "TlsError", "TlsInfo", "common_name"]

@@ -32,7 +32,8 @@ from typing import Final, cast, final
 
 from kvorum.base import limits
 from kvorum.base.golang import quote
-from kvorum.base.urls import UNIX_CLIENT, format_remote_address, split_host_port
+from kvorum.base.host_port import split_host_port
+from kvorum.base.urls import UNIX_CLIENT, format_remote_address
 from kvorum.net.connection_limit import SILENT_BYTES
 from kvorum.net.tls.certificate import Certificate
 from kvorum.net.tls.certificate_policy import (

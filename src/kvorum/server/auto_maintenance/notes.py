@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Final, final
 
-from kvorum.base.golang import json_text
+from kvorum.base.go_json import json_text
 from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.forward import PeerHttpClient
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol, final
 
 from kvorum.base import limits
-from kvorum.base.golang import json_text
+from kvorum.base.go_json import json_text
 from kvorum.cluster.conf_changes import read_response
 from kvorum.cluster.forward import PeerHttpClient, PeerResponse
 from kvorum.cluster.membership import MemberInfo

@@ -12,7 +12,7 @@ import json
 from collections.abc import Collection
 from typing import Final
 
-from kvorum.base.golang import json_text
+from kvorum.base.go_json import json_text
 from kvorum.base.tables import BackendTables
 from kvorum.storage.v2.tables import cluster_directories
 from kvorum.telemetry.logging import hex_id

@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, Protocol
 
 from kvorum.base import limits
-from kvorum.base.golang import lossless_json_string
+from kvorum.base.go_json import lossless_json_string
 from kvorum.base.tables import BackendTables, MemoryTables
 from kvorum.storage.v2.deep_json import parse
 from kvorum.storage.v2.event import NodeView, V2Event

@@ -7,7 +7,7 @@ Source: etcd 3.4.23 ``etcdserver/api/v2error``.
 from collections.abc import Iterator
 from typing import Final, final
 
-from kvorum.base.golang import json_pieces, json_string
+from kvorum.base.go_json import json_pieces, json_string
 
 KEY_NOT_FOUND: Final = 100
 TEST_FAILED: Final = 101

@@ -7,7 +7,7 @@ so it must not change. Source: etcd 3.4.23 ``v2store/event.go``, ``node_extern.g
 from collections.abc import Callable, Iterator
 from typing import Final, final
 
-from kvorum.base.golang import json_pieces, json_string, lossless_json_string
+from kvorum.base.go_json import json_pieces, json_string, lossless_json_string
 from kvorum.storage.v2.times import format_time
 
 GET: Final = "get"

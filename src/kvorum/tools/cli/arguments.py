@@ -6,7 +6,6 @@ commands may be abbreviated. ``find_command`` finds the command, ``parse`` its f
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, final
 
@@ -25,16 +24,17 @@ _NEAR: Final = 2
 _NOT_FLAGS: Final = ("ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")
 
 
-@dataclass
+@final
 class ParsedCommand:
     """A command's path, its flags in the order given, and its words."""
 
-    path: list[str]
-    flags: list[tuple[str, str]] = field(default_factory=list)
-    words: list[str] = field(default_factory=list)
-    help: bool = False
-    before_dashes: int | None = None
-    """Number of words before ``--``, or None without ``--``."""
+    def __init__(self, path: list[str]) -> None:
+        self.path: Final = path
+        self.flags: list[tuple[str, str]] = []
+        self.words: list[str] = []
+        self.help = False
+        self.before_dashes: int | None = None
+        """Number of words before ``--``, or None without ``--``."""
 
 
 @final

@@ -7,8 +7,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
-from functools import cached_property, partial
+from functools import partial
 from itertools import chain
 from typing import Any, NamedTuple
 
@@ -20,6 +19,7 @@ from kvorum.telemetry.redaction import HIDDEN, without_credentials, without_secr
 from kvorum.tools.cli.arguments import CommandNode, ParsedCommand, find_command, parse, values_of
 from kvorum.tools.cli.completion import COMPLETE, candidates
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
+from kvorum.tools.cli.late_imports import delay
 from kvorum.tools.cli.terminal import coloured, harmless_text
 
 Options = Callable[[], list[Flag]]
@@ -46,8 +46,7 @@ class Group(NamedTuple):
     options: Options = list
 
 
-@dataclass(frozen=True)
-class Tool:
+class Tool(NamedTuple):
     """A command line tool. ``main`` runs it."""
 
     names: tuple[str, ...]
@@ -61,10 +60,12 @@ class Tool:
     """Runs a command with the values of its flags, and of the flags that all commands have."""
     prepare: Callable[[ParsedCommand], None] = lambda _: None
     """Called before the flags are converted."""
-    examples: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    examples: Mapping[str, Sequence[str]] = {}
     """Shell commands for the help, by the name of the command."""
-    details: Mapping[str, str] = field(default_factory=dict)
+    details: Mapping[str, str] = {}
     """Longer explanations for the help, by the name of the command."""
+    late_modules: Sequence[str] = ()
+    """Modules that libraries import, but that most commands do not use."""
 
     def main(self, argv: Sequence[str] | None = None) -> int:
         """Run a command. Returns the exit code.
@@ -77,6 +78,7 @@ class Tool:
             signal.signal(signal.SIGTERM, _terminate)
             garbage.own_process()
             garbage.collect_seldom()
+            delay(*self.late_modules)
             atexit.register(garbage.freeze, None)  # the last collections take a sixth of a short command
         try:
             code = self._run(list(sys.argv[1:] if argv is None else argv))
@@ -123,7 +125,7 @@ class Tool:
         _choose_temporary_directory([*paths, *(text for name, text in line.flags if name == "data-dir")])
         return self.call(command, line, values_of(line.flags, node.options)) or 0
 
-    @cached_property
+    @property
     def root(self) -> CommandNode:
         """All commands, those with two words in groups."""
         groups = [

@@ -26,6 +26,7 @@ from kvorum.net import forward_proxy
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.regular_files import check_readable
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, CtlError
+from kvorum.tools.cli.late_imports import catch_up
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.settings import Settings
 
@@ -158,6 +159,7 @@ class Client:
         """Return the same client, which logs in with its first call."""
         from kvorum.client.asynchronous import AsyncClient  # imported here, because few commands need it
 
+        catch_up()
         return AsyncClient._of(self._session, self._seconds)
 
     def locate(self) -> "list[LocatedMember]":
@@ -211,6 +213,7 @@ class Client:
             CallError: No endpoint was reachable in time.
         """
         self._check_size(request)
+        catch_up()
         call = _run(self._portal, self._open(method, require_leader=require_leader))
         stream = ResponseStream(self._portal, self._session, call, response)
         stream.send(request, last=not several, timeout_seconds=timeout_seconds)

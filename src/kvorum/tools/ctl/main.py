@@ -18,6 +18,14 @@ from kvorum.tools.ctl.table import COMMANDS, GROUPS
 if TYPE_CHECKING:
     from kvorum.telemetry.logging import Logger
 
+_LATE_MODULES: Final = (
+    "google.protobuf.internal.python_message",  # unused beside the compiled parser
+    "calendar",  # for protobuf's timestamps
+    "inspect", "linecache", "textwrap",  # with these, asyncio describes errors
+    "locale",  # for the output of child processes
+    "tempfile",  # for certificates that OpenSSL cannot read as they are
+)  # fmt: skip
+
 
 def _prepare(line: ParsedCommand) -> None:
     if line.path != ["version"]:
@@ -57,7 +65,7 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int 
 
 
 def _print_flags(settings: Settings) -> None:
-    for name in sorted(Settings.__dataclass_fields__):
+    for name in sorted(Settings._fields):
         value = getattr(settings, name)
         if name == "user":
             value = str(value).partition(":")[0]
@@ -76,6 +84,7 @@ TOOL: Final = Tool(
     prepare=_prepare,
     examples=EXAMPLES,
     details=DETAILS,
+    late_modules=_LATE_MODULES,
 )
 main: Final = TOOL.main
 

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple, Protocol, final
 
 from google.protobuf.message import Message
 
-from kvorum.base.golang import human_bytes, json_text, quote
+from kvorum.base.golang import human_bytes, quote
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_FEATURE, CtlError
@@ -284,13 +284,13 @@ class JsonPrinter(Printer):
     def answer(self, response: Message) -> None:
         """Print any response. With ``--hex``, responses about members have IDs in hexadecimal."""
         if self.hexadecimal and isinstance(response, response_format.OF_MEMBERS):
-            self.line(json_text(response_format.with_hexadecimal_ids(response)))
+            self._json(response_format.with_hexadecimal_ids(response))
         else:
-            self.line(json_text(response_format.plain(response)))
+            self._json(response_format.plain(response))
 
     def events(self, response: pb.WatchResponse) -> None:
         """Print a watch response, as Go's client represents it."""
-        self.line(json_text(response_format.plain_events(response)))
+        self._json(response_format.plain_events(response))
 
     def health(self, healths: Sequence[Health]) -> None:
         """Print a list of endpoints."""
@@ -310,7 +310,12 @@ class JsonPrinter(Printer):
         self._list([{"Endpoint": name, "HashKV": to_plain(answer)} for name, answer in hashes])
 
     def _list(self, items: list[dict[str, Any]]) -> None:
-        self.line(json_text(items or None))  # Go prints an empty list as null
+        self._json(items or None)  # Go prints an empty list as null
+
+    def _json(self, value: object) -> None:
+        from kvorum.base.go_json import json_text  # imported late, because other formats do not need it
+
+        self.line(json_text(value))
 
 
 @final

@@ -3,8 +3,7 @@
 import os
 import sys
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kvorum.base.duration import SECOND, Duration
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, Flag
@@ -20,8 +19,7 @@ _FIVE_SECONDS: Final = Duration(5 * SECOND)
 _SIX_SECONDS: Final = Duration(6 * SECOND)
 
 
-@dataclass(frozen=True)
-class Settings:
+class Settings(NamedTuple):
     """Endpoints, timeouts, TLS files, user and output format."""
 
     endpoints: tuple[str, ...] = ("127.0.0.1:2379",)
@@ -106,9 +104,9 @@ def settings_of(params: Mapping[str, Any], given: frozenset[str]) -> Settings:
         # This is the name of etcdctl 2, and the default endpoint may belong to another cluster.
         raise CtlError(EXIT_BAD_ARGUMENTS, "ETCDCTL_ENDPOINT has no effect; set ETCDCTL_ENDPOINTS instead")
     user, password = ("", "") if params["auth_jwt_token"] else login(params["user"], params["password"])
-    kept = {name: params[name] for name in Settings.__dataclass_fields__ if name in params}
+    kept = {name: params[name] for name in Settings._fields if name in params}
     kept |= {"user": user, "password": password}
-    kept["endpoints"] = tuple(endpoints) or Settings.endpoints
+    kept["endpoints"] = tuple(endpoints) or Settings().endpoints
     kept["server_name"] = "" if insecure else domain
     return Settings(**kept)
 

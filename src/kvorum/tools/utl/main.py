@@ -14,7 +14,8 @@ from kvorum import ETCD_VERSION, __version__
 from kvorum.archive.catalogue import Target
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import cluster_of
-from kvorum.base.golang import human_bytes, json_text
+from kvorum.base.go_json import json_text
+from kvorum.base.golang import human_bytes
 from kvorum.base.urls import parse_urls
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
 from kvorum.member.migrate.member_folders import TakeoverError

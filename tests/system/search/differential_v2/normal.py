@@ -5,7 +5,7 @@ import re
 from datetime import datetime
 from typing import Any, Final, TypeAlias, final
 
-from kvorum.base.golang import json_string
+from kvorum.base.go_json import json_string
 from tests.system.search.differential_v2.wire import Answer
 
 TOLERANCE_SECONDS: Final = 3.0

@@ -6,7 +6,3 @@
 
 Deliberately not here: refusing an expired certificate (``trust/chain_link.py``), and renewing it.
 """
-
-from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_in
-
-__all__ = ["CertificateExpiry", "expiries_in"]

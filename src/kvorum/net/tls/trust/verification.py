@@ -17,7 +17,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, cast, final
 
-from kvorum.base.urls import split_host_port
+from kvorum.base.host_port import split_host_port
 from kvorum.net.tls.certificate_policy import check_names, shown_chain
 from kvorum.net.tls.info import TlsInfo
 from kvorum.net.tls.pem import Block, as_file, text_of

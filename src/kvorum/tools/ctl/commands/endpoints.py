@@ -3,7 +3,6 @@
 Source of behaviour: etcdctl ``command/ep_command.go``.
 """
 
-import dataclasses
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -111,7 +110,7 @@ def run_health(session: Session, words: Words, params: Params) -> None:
 
 def _health(settings: Settings, endpoint: str) -> Health:
     # Each endpoint has its own client, so that one that hangs does not delay the others.
-    with Client(dataclasses.replace(settings, endpoints=(endpoint,))) as client:
+    with Client(settings._replace(endpoints=(endpoint,))) as client:
         begin = time.monotonic_ns()
         problem = ""
         try:

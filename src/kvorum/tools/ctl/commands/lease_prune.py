@@ -9,7 +9,7 @@ import sys
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from kvorum.base.golang import json_text
+from kvorum.base.go_json import json_text
 from kvorum.client import LeaseNotFoundError
 from kvorum.config.flags import BOOL, DURATION, Flag
 from kvorum.diagnosis.leases import MIN_TTL_MINUTES, is_recent

@@ -9,7 +9,6 @@ from one that others have written to the destination, and the user must decide.
 Source of behaviour: etcdctl ``command/make_mirror_command.go``, ``client/v3/mirror``.
 """
 
-import dataclasses
 import math
 import os
 import threading
@@ -87,8 +86,7 @@ def run_mirror(session: Session, words: Words, params: Params) -> None:
     if params["extra_keys"] == "delete" and params["rev"] > 1:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--extra-keys=delete needs a full copy: leave out --rev")
     user, password = login(params["dest_user"], params["dest_password"], "Destination Password: ")
-    settings = dataclasses.replace(
-        session.settings,
+    settings = session.settings._replace(
         endpoints=(os.fsdecode(words[0]),),
         cert=params["dest_cert"],
         key=params["dest_key"],

@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterator
 from contextlib import aclosing, contextmanager, suppress
 from typing import Final
 
-from kvorum.base.golang import json_text, quote
+from kvorum.base.go_json import json_text
+from kvorum.base.golang import quote
 from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValue, prefix
 from kvorum.client.results import key_value
 from kvorum.config.flags import BOOL, INT, LIST, STRING, Flag

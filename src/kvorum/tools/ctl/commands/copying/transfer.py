@@ -11,7 +11,8 @@ from contextlib import suppress
 from itertools import count, islice
 from typing import Final, final
 
-from kvorum.base.golang import MAX_INT64, json_text, quote
+from kvorum.base.go_json import json_text
+from kvorum.base.golang import MAX_INT64, quote
 from kvorum.client import CompactedError, KeyRange, prefix
 from kvorum.config.flags import BOOL, INT, STRING, Flag
 from kvorum.diagnosis import replay

@@ -1,6 +1,5 @@
 """``scrub``: have members check their files and compare their data now, one member after the other."""
 
-import dataclasses
 import json
 from typing import Any, Final
 
@@ -48,7 +47,7 @@ def run_scrub(session: Session, words: Words, params: Params) -> None:
 
 def _scrub(session: Session, endpoint: str) -> dict[str, Any]:
     """Return the result of one member. ``--command-timeout`` limits only the wait for a connection."""
-    with Client(dataclasses.replace(session.settings, endpoints=(endpoint,))) as client:
+    with Client(session.settings._replace(endpoints=(endpoint,))) as client:
         try:
             with ProgressLine(f"Scrubbing {endpoint}"):
                 answers = client.stream("kvorumpb.Scrub/Run", ScrubRequest(), ScrubResponse)

@@ -2,7 +2,8 @@
 
 from base64 import b64encode
 
-from kvorum.base.golang import json_text, quote
+from kvorum.base.go_json import json_text
+from kvorum.base.golang import quote
 from kvorum.base.utc import time_text
 from kvorum.config.flags import INT, Flag
 from kvorum.diagnosis.slow import STEPS, SlowRequest, SlowRequests, slow_requests

@@ -8,7 +8,8 @@ from contextlib import aclosing
 from fnmatch import translate
 from typing import Final
 
-from kvorum.base.golang import human_bytes, json_text, quote
+from kvorum.base.go_json import json_text
+from kvorum.base.golang import human_bytes, quote
 from kvorum.client import AsyncClient, KeyRange, prefix
 from kvorum.config.flags import INT, STRING, Flag
 from kvorum.diagnosis import limits, other_data

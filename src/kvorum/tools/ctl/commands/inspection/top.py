@@ -7,7 +7,8 @@ from base64 import b64encode
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from kvorum.base.golang import human_bytes, json_text, quote
+from kvorum.base.go_json import json_text
+from kvorum.base.golang import human_bytes, quote
 from kvorum.config.flags import BOOL, DURATION, INT, STRING, Flag
 from kvorum.diagnosis.top import COLUMNS, ORDERS, GroupLoad, Reports, ask_members, grouped
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
