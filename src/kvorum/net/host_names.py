@@ -39,8 +39,8 @@ _running: Final[dict[tuple[object, ...], asyncio.Future[Any]]] = {}
 async def addresses(host: str, port: int) -> list[tuple[Any, ...]]:
     """Return the addresses of a TCP server, as ``socket.getaddrinfo`` does. Raises OSError or ValueError."""
     try:
-        return socket.getaddrinfo(  # for a str, it would import the codec for international names
-            host.encode(), port, socket.AF_UNSPEC, socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
+        return socket.getaddrinfo(
+            host, port, socket.AF_UNSPEC, socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
         )
     except socket.gaierror:  # not an IP address
         return await look_up(socket.getaddrinfo, host, port, socket.AF_UNSPEC, socket.SOCK_STREAM)

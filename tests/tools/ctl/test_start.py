@@ -23,7 +23,7 @@ print(*(name for name in set(sys.modules) - before if type(sys.modules[name]).__
 """
 PYTHON_PARSER = "google.protobuf.internal.python_message"
 UNUSED = {
-    PYTHON_PARSER, "google.protobuf.text_format", "calendar", "difflib", "encodings.idna", "json", "pickle",
+    PYTHON_PARSER, "google.protobuf.text_format", "calendar", "difflib", "json", "pickle",
     "shutil", "kvorum.client.public", "kvorum.config.feature_gates", "kvorum.runtime.system.changing_files",
     "kvorum.telemetry.logging", "kvorum.tools.cli.help", "kvorum.tools.ctl.commands.users",
 }  # fmt: skip
