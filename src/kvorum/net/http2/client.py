@@ -429,15 +429,16 @@ class ClientEngine:
         """Handle the bytes that the transport has read. Bytes that break the protocol end the connection."""
         if self.failure:
             return
-        buffer = self._buffer
-        if buffer:
-            buffer += data
-            if len(buffer) < self._needed:
-                return
-            data = bytes(buffer)
-            buffer.clear()
+        buffer, pos = self._buffer, 0
         try:
-            pos = self._frames(data)
+            while buffer:  # copy only the rest of the incomplete header, and then that of its frame
+                start, pos = pos, pos + self._needed - len(buffer)
+                buffer += memoryview(data)[start:pos]
+                if pos > len(data):
+                    return
+                if self._frames(bytes(buffer), 0):
+                    buffer.clear()
+            pos = self._frames(data, pos)
         except ConnectionFailed as error:
             self.out.append(frames.goaway_frame(0, error.code, error.reason.encode()))
             self.lost(f"the member broke the HTTP/2 protocol: {error.reason}")
@@ -445,9 +446,8 @@ class ClientEngine:
         if pos < len(data):
             buffer += memoryview(data)[pos:]
 
-    def _frames(self, data: bytes) -> int:
-        """Handle every complete frame. Returns the position of the first incomplete one."""
-        pos = 0
+    def _frames(self, data: bytes, pos: int) -> int:
+        """Handle every complete frame from a position on. Returns that of the first incomplete one."""
         end = len(data)
         calls = self.calls
         needed = HEADER_SIZE
