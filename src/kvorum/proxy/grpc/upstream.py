@@ -202,7 +202,7 @@ class Upstream:
                     return False
                 self._reliable[connection] = True  # the old releases tell their status to every client
             else:
-                version = rpc_pb2.StatusResponse.FromString(status).version
+                version = rpc_pb2.StatusResponse.FromString(bytes(status)).version
                 self._reliable[connection] = is_reliable_version(version)
         return self._reliable[connection]
 
