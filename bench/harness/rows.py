@@ -24,6 +24,7 @@ from bench.harness.parts import (
     overload,
     permissions,
     recovery,
+    restoring,
     v2,
     waits,
     watches,
@@ -187,6 +188,7 @@ STANDING: Final = (
 """Rows with long-lived streams. The memory row must come first."""
 
 _THREE: Final = (0, 0, 0)
+_BULK: Final = "Bulk work"
 _FOOTPRINT: Final = "Disk writes"
 _RECOVERY: Final = "Start and reconnection"
 _METHODS: Final = "Every method"
@@ -217,7 +219,9 @@ PARTS: Final = (
         has_tls=True,
     ),
     Part("methods", _METHODS, methods.GRPC, isolates_rows=True),
-    Part("bulk", "Bulk work in other sizes", methods.BULK, isolates_rows=True),
+    Part("bulk", _BULK, methods.BULK, isolates_rows=True),
+    Part("restoring", _BULK, restoring.RESTORE, isolates_rows=True),
+    Part("replacing", _BULK, restoring.REPLACE, _THREE, restoring.FLAGS, reads_log=True, isolates_rows=True),
     Part("other", _METHODS, methods.HTTP, has_one_port=True, isolates_rows=True),
     Part("membership", _METHODS, membership.ROWS, _THREE, LOOSE, reads_log=True, isolates_rows=True),
     Part("follower", _METHODS, methods.FOLLOWER, _THREE, isolates_rows=True),

@@ -104,6 +104,11 @@ def _cpu_seconds(process: psutil.Process) -> float:
             return own + ended.children_user + ended.children_system + sum(map(_cpu_seconds, children))
 
 
+def total_seconds(pid: int) -> float:
+    """Return the CPU time of a process since its start, with its helpers."""
+    return _cpu_seconds(psutil.Process(pid))
+
+
 def kernel_workers() -> dict[int, float]:
     """Return the CPU seconds of each worker and journal thread of the kernel. A container sees none."""
     found = {}

@@ -34,9 +34,19 @@ class Load:
     """The size of the store, for a load that walks it."""
 
 
-def _walk(name: str, method: str, title: str, target: float, keys: int, value_bytes: int) -> Load:
+def size_text(keys: int, value_bytes: int) -> str:
+    """Return the size of a store for a title."""
     size = f"{value_bytes // 1000} kB" if value_bytes >= 1000 else f"{value_bytes} bytes"
-    return Load(name, method, f"{title} {keys:,} values of {size}", "ms", target, keys, value_bytes)
+    return f"{keys:,} values of {size}"
+
+
+def other_sizes(keys: int, value_bytes: int) -> tuple[tuple[str, tuple[int, int]], ...]:
+    """Return the suffix of each further row of a load that walks the store, with the size of its store."""
+    return ("-small", (keys, 50)), ("-large", (200, 100_000)), ("-many", (10 * keys, value_bytes))
+
+
+def _walk(name: str, method: str, title: str, target: float, keys: int, value_bytes: int) -> Load:
+    return Load(name, method, f"{title} {size_text(keys, value_bytes)}", "ms", target, keys, value_bytes)
 
 
 _WALKS: Final = (
@@ -156,13 +166,9 @@ FOLLOWER: Final = tuple(
     _row(load, "follower-{}", "{}, through a follower") for load in _GRPC if load.name in _COMMON
 )
 BULK: Final = tuple(
-    _row(_walk(name, method, title, target, *size), f"{{}}-{variant}")
+    _row(_walk(name, method, title, target, *size), f"{{}}{suffix}")
     for name, method, title, target, keys, value_bytes in _WALKS
-    for variant, size in (
-        ("small", (keys, 50)),
-        ("large", (200, 100_000)),
-        ("many", (10 * keys, value_bytes)),
-    )
+    for suffix, size in other_sizes(keys, value_bytes)
 )
 """The loads that walk the store, with small and large values, and with ten times the keys."""
 HTTP: Final = (
