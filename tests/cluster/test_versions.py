@@ -15,7 +15,8 @@ from kvorum.config.sources import load
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED
 from kvorum.member.start import joining
 from kvorum.member.start.bootstrap import BootstrapError
-from kvorum.member.start.joining import JoinError, RemoteCluster, UndecidedError
+from kvorum.member.start.initial_cluster import JoinError, initial_members
+from kvorum.member.start.joining import RemoteCluster, UndecidedError
 from kvorum.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
 from kvorum.server.propose import Done
 from kvorum.server.versions import cluster_version as versions
@@ -413,4 +414,4 @@ def test_a_member_does_not_join_a_cluster_with_more_learners_than_it_allows() ->
 
 def test_two_members_with_the_same_urls() -> None:
     with pytest.raises(JoinError, match="member exists with identical ID"):
-        joining.initial_members({"a": INITIAL["m1"], "b": INITIAL["m1"]}, "token")
+        initial_members({"a": INITIAL["m1"], "b": INITIAL["m1"]}, "token")

@@ -4,11 +4,10 @@
 (GetClusterFromRemotePeers), ``server.go`` (NewServer).
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, final
 
-from kvorum.base.urls import Url
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.discovery import resolve_cluster
@@ -16,15 +15,12 @@ from kvorum.cluster.forward import PeerHttpClient
 from kvorum.config.settings import Config, ConfigError
 from kvorum.member.start import advertised_urls
 from kvorum.member.start.bootstrap import BootstrapError
+from kvorum.member.start.initial_cluster import JoinError, initial_members
 from kvorum.server.versions import cluster_version as versions
-from kvorum.telemetry.logging import Logger, hex_id
+from kvorum.telemetry.logging import Logger
 
 CLUSTER_ID_HEADER: Final = "X-Etcd-Cluster-ID"
 MEMBERS_PATH: Final = "/members"
-
-
-class JoinError(Exception):
-    """The cluster refuses this member, or isn't the configured one. The text is one line."""
 
 
 class UndecidedError(Exception):
@@ -38,28 +34,6 @@ class RemoteCluster:
 
     id: int
     members: tuple[MemberInfo, ...]
-
-
-def _describe(member: MemberInfo) -> str:
-    raft = f"{{PeerURLs:[{' '.join(member.peer_urls)}] IsLearner:{str(member.is_learner).lower()}}}"
-    attributes = f"{{Name:{member.name} ClientURLs:[{' '.join(member.client_urls)}]}}"
-    return f"&{{ID:{hex_id(member.id)} RaftAttributes:{raft} Attributes:{attributes}}}"
-
-
-def initial_members(initial: Mapping[str, Sequence[Url]], token: str) -> list[MemberInfo]:
-    """Return the configured members, with the IDs that they have in a new cluster.
-
-    Raises:
-        JoinError: two members have the same ID.
-    """
-    members: dict[int, MemberInfo] = {}
-    for name, urls in initial.items():
-        peer_urls = tuple(sorted(str(url) for url in urls))
-        member = MemberInfo(request_ids.member_id(peer_urls, token), peer_urls, name)
-        if member.id in members:
-            raise JoinError(f"member exists with identical ID {_describe(member)}")
-        members[member.id] = member
-    return list(members.values())
 
 
 def listed_members(config: Config) -> dict[str, tuple[str, ...]]:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.member.migrate import new_cluster
-from kvorum.member.start.joining import initial_members
+from kvorum.member.start.initial_cluster import initial_members
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.platform import programs
 from kvorum.sim.platform.machine import SEGMENT_BYTES

@@ -6,7 +6,7 @@ Kvorum's own members always run the checks of ``member/integrity/``. ``--default
 from typing import TYPE_CHECKING
 
 from kvorum.member.start.bootstrap import BootstrapError, JoinedCluster
-from kvorum.member.start.joining import initial_members
+from kvorum.member.start.initial_cluster import initial_members
 
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster

@@ -9,7 +9,6 @@ It starts with the data of the backup at a later revision, and with the new memb
 Source: etcd ``etcdutl/snapshot/v3_snapshot.go``.
 """
 
-import asyncio
 import os
 import shutil
 import socket
@@ -31,8 +30,7 @@ from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.config.typos import member_name_problem
 from kvorum.member.migrate import new_cluster
-from kvorum.member.start.joining import JoinError, initial_members
-from kvorum.runtime.helpers import process
+from kvorum.member.start.initial_cluster import JoinError, initial_members
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.runtime.system.platforms import require_64_bits
 from kvorum.storage import layout
@@ -44,7 +42,6 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import has_record
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader, check_digest
-from kvorum.storage.snapshot.export_bbolt import ExportResult
 from kvorum.storage.snapshot.import_bbolt import import_database
 from kvorum.storage.snapshot.schema import KEY, META, STORAGE_VERSION, SchemaError
 from kvorum.storage.wal.disk import OsDisk
@@ -88,6 +85,11 @@ def as_bbolt(path: Path, folder: Path | None = None) -> Iterator[Path]:
     if not is_lmdb_file(str(path)):
         yield path
         return
+    import asyncio  # imported late, because a backup needs none of these
+
+    from kvorum.runtime.helpers import process
+    from kvorum.storage.snapshot.export_bbolt import ExportResult
+
     require_64_bits()
     with tempfile.NamedTemporaryFile(prefix="kvorumutl-", dir=folder) as file:
         arguments = ["none", *map(str, (path, INITIAL_MAP_BYTES, 0, 0, file.fileno()))]

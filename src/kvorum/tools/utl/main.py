@@ -1,4 +1,7 @@
-"""The ``kvorumutl`` command. Exit codes are those of etcdutl; damage found by ``verify`` is 1."""
+"""The ``kvorumutl`` command. Exit codes are those of etcdutl; damage found by ``verify`` is 1.
+
+Each command imports its own modules, because those of all commands would take longer than a small restore.
+"""
 
 import json
 import os
@@ -11,9 +14,7 @@ from time import time_ns
 from typing import Any, Final
 
 from kvorum import ETCD_VERSION, __version__
-from kvorum.archive.catalogue import Target
 from kvorum.archive.errors import ArchiveError
-from kvorum.archive.names import cluster_of
 from kvorum.base.go_json import json_text
 from kvorum.base.golang import human_bytes
 from kvorum.base.urls import parse_urls
@@ -34,22 +35,12 @@ from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_E
 from kvorum.tools.cli.terminal import ProgressLine, coloured
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.cli.tool import Command, Group, Tool, program_name
-from kvorum.tools.cli.typed_time import parse_time
-from kvorum.tools.utl import archive, prune
 from kvorum.tools.utl.backup import BackupError, MakeDatabase, Restore, read_backup
 from kvorum.tools.utl.cert.commands import CERT_COMMANDS
-from kvorum.tools.utl.convert import convert_directory, convert_to_etcd
 from kvorum.tools.utl.datadir import DataDir, DataDirError
-from kvorum.tools.utl.directory_backup import back_up_directory
-from kvorum.tools.utl.dump_keys import Selection, dump_history, dump_keys
-from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
 from kvorum.tools.utl.examples import EXAMPLES
-from kvorum.tools.utl.maintenance import check_migration, defragment, hash_file
 from kvorum.tools.utl.piped_backup import backup_file, backup_name, is_piped
-from kvorum.tools.utl.repair.command import repair_options, run_repair
 from kvorum.tools.utl.reservation import describe, reserving
-from kvorum.tools.utl.status import read_status
-from kvorum.tools.utl.verify import verify_data_dir
 
 Words = Sequence[str]
 Params = Mapping[str, Any]
@@ -187,6 +178,8 @@ def _only(params: Params, *formats: str) -> bool:
 
 def _status(words: Words, params: Params) -> None:
     """Print revision, keys, size, hash and log indexes of a member."""
+    from kvorum.tools.utl.status import read_status
+
     data = _data_dir(_path(words), params)
     with data.locked():
         status = read_status(data)
@@ -204,6 +197,8 @@ def _status(words: Words, params: Params) -> None:
 
 def _verify(words: Words, params: Params) -> int:
     """Check all files. Returns the exit code."""
+    from kvorum.tools.utl.verify import verify_data_dir
+
     data = _data_dir(_path(words), params)
     as_json = _only(params, "simple", "json")
     with data.locked(), ProgressLine("Verifying", form="{} records".format) as progress:
@@ -227,14 +222,24 @@ def _verify(words: Words, params: Params) -> int:
     return 0
 
 
+def _repair_options() -> list[Flag]:
+    from kvorum.tools.utl.repair.command import repair_options
+
+    return repair_options()
+
+
 def _repair(words: Words, params: Params) -> None:
     """Write a new directory from a damaged one."""
+    from kvorum.tools.utl.repair.command import run_repair
+
     data = _data_dir(_path(words), params)
     _required(params, "out")
     run_repair(data, params, as_json=_only(params, "simple", "json"))
 
 
 def _dump_wal_options() -> list[Flag]:
+    from kvorum.tools.utl.dump_wal import ENTRY_TYPES
+
     return [
         *_directory_options(),
         Flag("start-index", INT, "0", "start at this entry"),
@@ -246,6 +251,8 @@ def _dump_wal_options() -> list[Flag]:
 
 def _dump_wal(words: Words, params: Params) -> None:
     """Print the log."""
+    from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
+
     types = frozenset(filter(None, params["entry_type"].split(",")))
     unknown = sorted(types - frozenset(ENTRY_TYPES))
     if unknown:
@@ -270,6 +277,8 @@ def _dump_keys_options() -> list[Flag]:
 
 def _dump_keys(words: Words, params: Params) -> None:
     """Print the keys."""
+    from kvorum.tools.utl.dump_keys import Selection, dump_history, dump_keys
+
     as_json = _only(params, "simple") if params["history"] else _only(params, "simple", "json")
     prefix = os.fsencode(params["prefix"])
     chosen = Selection(prefix, params["rev"], params["limit"], params["keys_only"], as_json)
@@ -290,6 +299,8 @@ def _hash_options() -> list[Flag]:
 
 def _hashkv(words: Words, params: Params) -> None:
     """Print the hash of the keys in a member's directory or in a backup."""
+    from kvorum.tools.utl.maintenance import hash_file
+
     path = _path(words)
     if path.is_dir():
         data = _data_dir(path, params)
@@ -327,6 +338,8 @@ def _defrag_options() -> list[Flag]:
 
 def _defrag(words: Words, params: Params) -> None:
     """Free the disk space of deleted data."""
+    from kvorum.tools.utl.maintenance import defragment
+
     _required(params, "data-dir")
     path = params["data_dir"]
     try:
@@ -347,6 +360,8 @@ def _migrate_options() -> list[Flag]:
 
 def _migrate(words: Words, params: Params) -> None:
     """Say that the files of Kvorum are the same for every release."""
+    from kvorum.tools.utl.maintenance import check_migration
+
     _required(params, "data-dir", "target-version")
     print(check_migration(_data_dir(Path(params["data_dir"]), params), params["target_version"]))
 
@@ -364,6 +379,8 @@ def _convert_options() -> list[Flag]:
 
 def _convert(words: Words, params: Params) -> None:
     """Convert the directory of a stopped etcd member for Kvorum, or the reverse."""
+    from kvorum.tools.utl.convert import convert_directory
+
     in_place = params["to_etcd"] and not params["out"] and not params["out_wal_dir"]
     _required(params, "data-dir", *(() if in_place else ("out",)))
     source, out = Path(params["data_dir"]), Path(params["out"])
@@ -380,6 +397,8 @@ def _convert(words: Words, params: Params) -> None:
 
 
 def _convert_to_etcd(data: DataDir, out: Path | None, params: Params) -> None:
+    from kvorum.tools.utl.convert import convert_to_etcd
+
     with ProgressLine(f"Converting {data.root}"):
         done = convert_to_etcd(data, out, params["out_wal_dir"], discards_v2=params["without_v2"])
     print(
@@ -413,6 +432,8 @@ def _backup_options() -> list[Flag]:
 
 def _backup(words: Words, params: Params) -> None:
     """Copy a member with its v2 keys into the directory of a new cluster."""
+    from kvorum.tools.utl.directory_backup import back_up_directory
+
     _required(params, "backup-dir", "data-dir")
     data, out = DataDir(Path(params["data_dir"]), params["wal_dir"]), Path(params["backup_dir"])
     try:
@@ -503,6 +524,8 @@ def _url(words: Words) -> str:
 
 
 def _archive_list(words: Words, params: Params) -> None:
+    from kvorum.tools.utl import archive
+
     archive.print_list(_url(words), as_json=_only(params, "simple", "json"))
 
 
@@ -516,11 +539,21 @@ def _archive_verify_options() -> list[Flag]:
 
 
 def _archive_verify(words: Words, params: Params) -> int:
+    from kvorum.tools.utl import archive
+
     as_json, keys = _only(params, "simple", "json"), params["archive_identity"]
     return 0 if archive.print_check(_url(words), keys, as_json=as_json, restores=params["restore"]) else 1
 
 
+def _prune_options() -> list[Flag]:
+    from kvorum.tools.utl.prune import prune_options
+
+    return prune_options()
+
+
 def _archive_prune(words: Words, params: Params) -> int:
+    from kvorum.tools.utl import prune
+
     return prune.run_prune(_url(words), params, as_json=_only(params, "simple", "json"))
 
 
@@ -536,6 +569,10 @@ def _archive_restore_options() -> list[Flag]:
 
 def _archive_restore(words: Words, params: Params) -> None:
     """Restore a moment and print the result. An empty variable in a script must not mean the last change."""
+    from kvorum.archive.catalogue import Target
+    from kvorum.tools.cli.typed_time import parse_time
+    from kvorum.tools.utl import archive
+
     file, time = params["snapshot_file"], params["to_time"]
     if params["to_revision"] == 0:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--to-revision must be at least 1")
@@ -565,6 +602,9 @@ def _archive_restore(words: Words, params: Params) -> None:
 
 def _used_revisions(url: str, bump: int) -> list[tuple[int | None, int]]:
     """Return the last revision of each cluster in an archive, unless the user wants no bump."""
+    from kvorum.archive.names import cluster_of
+    from kvorum.tools.utl import archive
+
     timelines = archive.open_timelines(url) if bump else []
     return [(cluster_of(each.files.name), each.end.revision) for each in timelines if each.end]
 
@@ -597,7 +637,7 @@ TOOL: Final = Tool(
         _C("verify", "DIRECTORY", "Check all files, and say what to do about damage.", _verify,
            _directory_options),
         _C("repair", "DIRECTORY", "Repair the data of a member without peers, into a new directory.",
-           _repair, repair_options),
+           _repair, _repair_options),
         _C("dump wal", "DIRECTORY", "Print the write-ahead log of a Kvorum or etcd member.", _dump_wal,
            _dump_wal_options),
         _C("dump keys", "DIRECTORY", "Print the keys and values.", _dump_keys, _dump_keys_options),
@@ -617,7 +657,7 @@ TOOL: Final = Tool(
         _C("archive verify", "URL", "Read all files, and name those that are damaged.", _archive_verify,
            _archive_verify_options),
         _C("archive prune", "URL", "Show or delete expired files, or old timelines.", _archive_prune,
-           prune.prune_options),
+           _prune_options),
         _C("archive restore", "URL", "Restore a data directory or a backup to a point in time.",
            _archive_restore, _archive_restore_options),
         *CERT_COMMANDS,
