@@ -23,7 +23,7 @@ async def main():
         async with kind(data_dir=kind.__name__) as etcd, etcd.async_client() as client:
             client = client.with_timeout(120)
             await client.put("key", "value")
-            await client.maintenance.defragment(etcd.endpoint)  # these two need child processes
+            await client.maintenance.defragment(etcd.endpoint)  # this needs a child process
             assert b"value" in b"".join([piece async for piece in client.maintenance.snapshot()])
             if "console" in sys.argv:
                 with await asyncio.to_thread(urllib.request.urlopen, etcd.endpoint + "/console/") as page:

@@ -39,7 +39,7 @@ def write(path: Path, buckets: Buckets, page_bytes: int = 4096) -> int:
     with path.open("wb") as file:
         writer = BboltWriter(file, page_bytes)
         for name, records in buckets.items():
-            assert writer.bucket(name, sorted(records.items())) == len(records)
+            writer.bucket(name, sorted(records.items()))
         return writer.finish()
 
 

@@ -14,7 +14,7 @@ def written(path, count, page_bytes=PAGE):
     records = [(b"%0236d" % number, bytes(252)) for number in range(count)]
     with path.open("wb") as file:
         writer = BboltWriter(file, page_bytes)
-        assert writer.bucket(b"b\xff", records) == count
+        writer.bucket(b"b\xff", records)
         assert writer.finish() == path.stat().st_size
     return records
 

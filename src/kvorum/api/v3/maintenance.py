@@ -39,6 +39,7 @@ from kvorum.proto.rpc_pb2 import (
     StatusRequest,
     StatusResponse,
 )
+from kvorum.proto.wire import varint
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.position import MemberPosition
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
@@ -51,6 +52,7 @@ BLOB_BYTES: Final = 32 * 1024
 """Data in one response of ``Maintenance.Snapshot`` (etcd ``v3rpc/maintenance.go``:
 ``snapshotSendBufferSize``)."""
 
+_BLOB_TAG: Final = b"\x1a"
 _ROOM_POLL_SECONDS: Final = 0.25
 _SNAPSHOT_FAILED: Final = "failed to send a database snapshot to a client"
 _KNOWN_ALARMS: Final = (None, "3.0.0", "3.4.0", "3.5.0")
@@ -213,22 +215,23 @@ class MaintenanceService:
             raise EtcdError(UNKNOWN, str(error)) from None
         download = _Download(call)
         self._downloads.append(download)
-        version = self.cluster.storage_version
+        tail = SnapshotResponse(version=self.cluster.storage_version).SerializeToString()
         try:
             digest = hashlib.sha256()
             remaining = outgoing.size
             async for piece in outgoing.pieces():
                 digest.update(piece)
-                messages = []
+                messages, view = [], memoryview(piece)
                 for at in range(0, len(piece), BLOB_BYTES):
-                    blob = piece[at : at + BLOB_BYTES]
+                    blob = view[at : at + BLOB_BYTES]
                     remaining -= len(blob)
-                    part = SnapshotResponse(remaining_bytes=remaining, blob=blob, version=version)
-                    messages.append(part.SerializeToString())
+                    head = SnapshotResponse(remaining_bytes=remaining).SerializeToString()
+                    # Protobuf would copy the blob three times.
+                    messages.append(b"".join((head, _BLOB_TAG, varint(len(blob)), blob, tail)))
                 while not call.write_batch(messages):
                     await call.drained()
                 download.sent_bytes += len(piece)
-            await call.write(SnapshotResponse(blob=digest.digest(), version=version).SerializeToString())
+            await call.write(SnapshotResponse(blob=digest.digest()).SerializeToString() + tail)
         except OSError as error:
             self.log.warn(_SNAPSHOT_FAILED, error=error, client=call.peer)
             raise EtcdError(UNKNOWN, str(error)) from None

@@ -10,6 +10,7 @@ import threading
 from collections.abc import Callable
 from typing import Final, NoReturn
 
+from kvorum.runtime import garbage
 from kvorum.runtime.system.priority import lower_priority
 
 DATABASE_REPLACED: Final = 3
@@ -24,6 +25,8 @@ NICENESS: Final = 10
 def end_with_member(clean_up: Callable[[], None] = lambda: None, niceness: int = NICENESS) -> None:
     """Lower this process's priority. When the member ends, call ``clean_up`` and exit."""
     lower_priority(niceness)
+    garbage.own_process()
+    garbage.freeze(None)  # so that neither the work nor the exit examines the modules
     threading.Thread(target=_exit_at_end_of_input, args=(clean_up,), daemon=True).start()
 
 

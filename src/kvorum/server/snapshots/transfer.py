@@ -4,7 +4,8 @@ Sending: the database is committed, and another process reads it. For a client o
 process writes an unnamed bbolt file (``storage/snapshot/export_bbolt.py``), so that a crash leaves nothing
 behind. For a member that reads the direct form, it streams the records (``export_records.py``). The copy may
 be slightly newer than requested. The message therefore carries the index, term and configuration of the copy.
-It also carries the v2 tree. A receiver without the v2 API gets only the part that lists the members.
+It also carries the v2 tree. A receiver without the v2 API gets only the part that lists the members. A
+client's backup of a small database needs no process (``small_backup.py``).
 
 Receiving: another process checks the data and writes a database. It gets bbolt as a complete file
 (``storage/snapshot/import_bbolt.py``), and the direct form as it arrives (``import_records.py``). A thread
@@ -26,7 +27,7 @@ from dataclasses import dataclass
 from functools import partial
 from io import FileIO
 from pathlib import Path
-from typing import IO, Final, TypeVar, final
+from typing import BinaryIO, Final, TypeVar, final
 
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
@@ -38,6 +39,7 @@ from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.table_check import check_tables
 from kvorum.server.snapshots.local import LoadedState
+from kvorum.server.snapshots.small_backup import SMALL_DATABASE_BYTES, NeedsProcessError, export_in_member
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.errors import BackendError, fault_in
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
@@ -233,7 +235,7 @@ def _check_contents(exported: ExportResult, v2: bytes, revision: int, index: int
         )
 
 
-def _unnamed_file(directory: str, size: int, room: ExitStack) -> IO[bytes]:
+def _unnamed_file(directory: str, size: int, room: ExitStack) -> BinaryIO:
     """Create a file without a name. Where that is not supported, it is deleted right after its creation."""
     with ExitStack() as reserved:
         reserved.enter_context(room_for_copy(directory, size))
@@ -242,9 +244,14 @@ def _unnamed_file(directory: str, size: int, room: ExitStack) -> IO[bytes]:
     return file
 
 
-def _close_in_thread(file: IO[bytes]) -> None:
+def _close_in_thread(file: BinaryIO) -> None:
     """Close an unnamed file. The system takes up to a second to free a gigabyte."""
-    asyncio.get_running_loop().run_in_executor(None, file.close)
+
+    def close() -> None:
+        with suppress(OSError):  # the rest of a write that has failed
+            file.close()
+
+    asyncio.get_running_loop().run_in_executor(None, close)
 
 
 @final
@@ -330,7 +337,7 @@ class SnapshotSource:
             TransferError: too many snapshots are being sent.
             BackendError: the database failed.
         """
-        return await self._open(self._clients, partial(self._export_to_file, "none"))
+        return await self._open(self._clients, self._export_backup)
 
     async def open_with_v2(self) -> ExportedSnapshot:
         """Do the same as ``open``, but with the v2 tree beside the file."""
@@ -359,7 +366,7 @@ class SnapshotSource:
         backend = self._store.backend
         return backend.size_in_use + _MORE_BYTES_PER_RECORD * backend.count_records()
 
-    def _new_file(self, room: ExitStack) -> IO[bytes]:
+    def _new_file(self, room: ExitStack) -> BinaryIO:
         """Create the file for an export, and reserve its space in ``room``. Raises OSError.
 
         After a deletion, the nearest directory that is left will do, or else the temporary directory.
@@ -371,11 +378,29 @@ class SnapshotSource:
                 return _unnamed_file(str(directory), self._export_bytes(), room)
         return _unnamed_file(tempfile.gettempdir(), self._export_bytes(), room)
 
+    async def _export_backup(self) -> ExportedSnapshot:
+        if self._store.backend.size_in_use <= SMALL_DATABASE_BYTES and not self.deleted_files():
+            with suppress(NeedsProcessError):
+                return await self._to_file(self._export_in_member)
+        return await self._export_to_file("none")
+
+    async def _export_in_member(self, file: BinaryIO) -> tuple[ExportResult, bytes]:
+        applied = self._store.revision, self._store.consistent_index
+        await commit_applied(self._store)
+        exported = await export_in_member(self._store.backend, file)
+        _check_contents(exported, b"", *applied)
+        return exported, b""
+
     async def _export_to_file(self, v2_form: str) -> ExportedSnapshot:
+        return await self._to_file(partial(self._export, v2_form))
+
+    async def _to_file(
+        self, export: Callable[[BinaryIO], Awaitable[tuple[ExportResult, bytes]]]
+    ) -> ExportedSnapshot:
         with ExitStack() as room:
             file = self._new_file(room)
             try:
-                exported, v2 = await self._export(v2_form, file)
+                exported, v2 = await export(file)
             except (Exception, asyncio.CancelledError):
                 _close_in_thread(file)
                 raise
@@ -421,7 +446,7 @@ class SnapshotSource:
             exported, v2 = await self._export("records")
         return exported.position.index, v2
 
-    async def _export(self, v2_form: str, file: IO[bytes] | None = None) -> tuple[ExportResult, bytes]:
+    async def _export(self, v2_form: str, file: BinaryIO | None = None) -> tuple[ExportResult, bytes]:
         """Write the database to a file, if there is one. Returns the v2 tree (``export_bbolt.v2_tree``)."""
         files = [] if file is None else [file.fileno()]
         applied = self._store.revision, self._store.consistent_index

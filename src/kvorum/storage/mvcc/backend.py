@@ -713,7 +713,7 @@ class BackendSnapshot:
         self, backend: Backend, txn: lmdb.Transaction[bytes], tables: dict[bytes, TableRecords]
     ) -> None:
         self._backend = backend
-        self._txn: lmdb.Transaction[bytes] | None = txn
+        self.txn: lmdb.Transaction[bytes] | None = txn
         self._tables = tables
         self._lock = Lock()
         self._begun: Final[dict[tuple[bytes, bytes], Iterator[tuple[bytes, bytes]]]] = {}
@@ -735,7 +735,7 @@ class BackendSnapshot:
             SnapshotExpiredError: the snapshot was closed, possibly because the map had to grow.
         """
         with self._lock:
-            txn = self._txn
+            txn = self.txn
             if txn is None:
                 raise SnapshotExpiredError
             records = self._begun.pop((table, after), None)
@@ -750,20 +750,20 @@ class BackendSnapshot:
     def next_batch(self, table: bytes) -> tuple[list[bytes], list[bytes]] | None:
         """Return the next of a whole table's ``batches``, or None after the last. Raises as ``chunk``."""
         with self._lock:
-            if self._txn is None:
+            if self.txn is None:
                 raise SnapshotExpiredError
             if table not in self._batches:
-                self._batches[table] = self._tables[table].batches(self._txn, b"", is_whole=True)
+                self._batches[table] = self._tables[table].batches(self.txn, b"", is_whole=True)
             return next(self._batches[table], None)
 
     def close(self) -> None:
         """End the read transaction; a second call does nothing."""
         with self._lock:
-            if self._txn is not None:
+            if self.txn is not None:
                 self._begun.clear()
                 self._batches.clear()
-                self._txn.abort()
-                self._txn = None
+                self.txn.abort()
+                self.txn = None
         self._backend.snapshots.pop(self, None)
 
     def __enter__(self) -> BackendSnapshot:

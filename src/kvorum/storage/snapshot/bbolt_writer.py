@@ -6,10 +6,12 @@ file. Therefore a branch never has fewer than two children: when bbolt removes a
 neighbour.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import islice
 from struct import Struct
-from typing import BinaryIO, Final, final
+from typing import BinaryIO, Final, TypeAlias, final
 
+from kvorum.base.steps import Steps
 from kvorum.storage.snapshot.bbolt_format import (
     BRANCH_ELEMENT,
     BRANCH_PAGE,
@@ -31,13 +33,28 @@ _MIN_CHILDREN: Final = 2
 _UNUSED_SHARE: Final = 16
 """A leaf continues in overflow pages until at most one in this many of its bytes is unused. Otherwise a value
 of 2 kB would take a page of 4 kB. bbolt splits such a leaf when it changes it."""
+_STEP_BYTES: Final = 1024 * 1024
+_STEP_RECORDS: Final = 2048
+"""Either takes about a millisecond to read and to lay out."""
+_BATCH_RECORDS: Final = 16
 _LEAF_HEADS: Final[dict[int, Struct]] = {}
 """Packers for the heads of ``n`` elements at once."""
+Batch: TypeAlias = tuple[list[bytes], list[bytes]]
+"""Keys, and their values."""
+
+
+def in_batches(records: Iterable[tuple[bytes, bytes]]) -> Iterator[Batch]:
+    """Group records for ``bucket_in_steps``. The groups are small, because values may be large."""
+    rest = iter(records)
+    while some := list(islice(rest, _BATCH_RECORDS)):
+        yield [record[0] for record in some], [record[1] for record in some]
 
 
 @final
 class BboltWriter:
-    """Writes one file: call ``bucket`` for each bucket, then ``finish``.
+    """Writes one file: call ``bucket`` or ``bucket_in_steps`` for each bucket, then ``finish``.
+
+    Only ``bucket``, ``flush`` and ``finish`` use the file. They raise OSError if the disk fails.
 
     Args:
         file: an empty, seekable file opened for writing. The caller closes it.
@@ -49,52 +66,53 @@ class BboltWriter:
         self._page_bytes: Final = page_bytes
         self._next = _META_PAGES
         self._buckets: Final[dict[bytes, bytes]] = {}
-        file.write(bytes(_META_PAGES * page_bytes))
+        self._unwritten: Final = [bytes(_META_PAGES * page_bytes)]
 
-    def bucket(self, name: bytes, records: Iterable[tuple[bytes, bytes]]) -> int:
-        """Write a bucket; return its number of records.
+    def bucket(self, name: bytes, records: Iterable[tuple[bytes, bytes]]) -> None:
+        """Write a bucket. Records must be sorted by key, and keys must not be empty."""
+        for _ in self.bucket_in_steps(name, in_batches(records)):
+            self.flush()
 
-        Records must be sorted by key, and keys must not be empty.
-
-        Raises:
-            OSError: the disk failed.
-        """
+    def bucket_in_steps(self, name: bytes, batches: Iterable[Batch]) -> Steps[None]:
+        """Do the same in memory. Call ``flush`` after each step."""
         assert name not in self._buckets, "a bucket twice"
         pages: list[tuple[bytes, int]] = []
-        count = 0
         parts: list[bytes] = []
-        sizes: list[int] = []
-        size = PAGE_HEADER_BYTES
-        for key, value in records:
-            key_size, value_size = len(key), len(value)
-            need, unused = ELEMENT_BYTES + key_size + value_size, -size % self._page_bytes
-            if need > unused and unused * _UNUSED_SHARE <= size + unused:
-                pages.append((parts[0], self._leaf(parts, sizes, 0)))
-                count += len(parts) >> 1
-                parts, sizes = [], []
-                size = PAGE_HEADER_BYTES
-            size += need
-            parts += (key, value)
-            sizes += (key_size, value_size)
-        if not parts:
-            # an inline bucket, as bbolt creates empty ones
+        size, page_bytes = PAGE_HEADER_BYTES, self._page_bytes
+        count, first_page = 0, self._next
+        for keys, values in batches:
+            for at, key in enumerate(keys):
+                value = values[at]
+                need, unused = ELEMENT_BYTES + len(key) + len(value), -size & (page_bytes - 1)
+                if need > unused and unused * _UNUSED_SHARE <= size + unused:
+                    pages.append((parts[0], self._leaf(parts, 0)))
+                    parts, size = [], PAGE_HEADER_BYTES
+                size += need
+                parts.append(key)
+                parts.append(value)
+            count += len(keys)
+            if count >= _STEP_RECORDS or (self._next - first_page) * page_bytes >= _STEP_BYTES:
+                count, first_page = 0, self._next
+                yield
+        if parts:
+            pages.append((parts[0], self._leaf(parts, 0)))
+            self._buckets[name] = BUCKET.pack(self._tree(pages), 0)
+        else:  # an inline bucket, as bbolt creates empty ones
             self._buckets[name] = BUCKET.pack(0, 0) + PAGE_HEADER.pack(0, LEAF_PAGE, 0, 0)
-            return 0
-        pages.append((parts[0], self._leaf(parts, sizes, 0)))
-        self._buckets[name] = BUCKET.pack(self._tree(pages), 0)
-        return count + (len(parts) >> 1)
+
+    def flush(self) -> None:
+        """Write the pages that are complete."""
+        self._file.write(b"".join(self._unwritten))
+        self._unwritten.clear()
 
     def finish(self) -> int:
-        """Write the root, the (empty) freelist and the metas; return the size of the file in bytes.
-
-        Raises:
-            OSError: the disk failed.
-        """
+        """Write the root, the (empty) freelist and the metas; return the size of the file in bytes."""
         parts: list[bytes] = []
         for name in sorted(self._buckets):
             parts += (name, self._buckets[name])
-        root = self._leaf(parts, [len(part) for part in parts], BUCKET_ELEMENT)
-        freelist = self._write(FREELIST_PAGE, 0, b"")
+        root = self._leaf(parts, BUCKET_ELEMENT)
+        freelist = self._page(FREELIST_PAGE, 0, b"", [], 0)
+        self.flush()
         size = self._next * self._page_bytes
         for page, txn_id in enumerate((2, 1)):
             meta = encode_meta(page, Meta(self._page_bytes, root, freelist, self._next, txn_id))
@@ -104,19 +122,22 @@ class BboltWriter:
         self._file.flush()
         return size
 
-    def _leaf(self, parts: list[bytes], sizes: list[int], flags: int) -> int:
-        """Write a leaf from alternating keys and values; return its page number."""
+    def _leaf(self, parts: list[bytes], flags: int) -> int:
+        """Add a leaf of alternating keys and values; return its page number."""
         count = len(parts) >> 1
         head: list[int] = []
         pos = count * ELEMENT_BYTES
-        for at in range(0, len(sizes), 2):
-            key_size, value_size = sizes[at], sizes[at + 1]
-            head += (flags, pos, key_size, value_size)
+        for at in range(0, len(parts), 2):
+            key_size, value_size = len(parts[at]), len(parts[at + 1])
+            head.append(flags)
+            head.append(pos)
+            head.append(key_size)
+            head.append(value_size)
             pos += key_size + value_size - ELEMENT_BYTES
         packer = _LEAF_HEADS.get(count)
         if packer is None:
             packer = _LEAF_HEADS[count] = Struct(f"<{4 * count}I")
-        return self._write(LEAF_PAGE, count, packer.pack(*head) + b"".join(parts))
+        return self._page(LEAF_PAGE, count, packer.pack(*head), parts, pos)
 
     def _tree(self, pages: list[tuple[bytes, int]]) -> int:
         """Write the branches above the pages, level by level; return the root's page number."""
@@ -149,15 +170,17 @@ class BboltWriter:
         for key, page in children:
             head.append(BRANCH_ELEMENT.pack(pos, len(key), page))
             pos += len(key) - ELEMENT_BYTES
-        return self._write(BRANCH_PAGE, len(children), b"".join((*head, *(key for key, _ in children))))
+        return self._page(BRANCH_PAGE, len(children), b"".join(head), [child[0] for child in children], pos)
 
-    def _write(self, flags: int, count: int, content: bytes) -> int:
-        """Write a page, with overflow pages if needed; return its number."""
+    def _page(self, flags: int, count: int, elements: bytes, parts: list[bytes], parts_bytes: int) -> int:
+        """Add a page, with overflow pages if needed; return its number."""
         assert count <= MAX_COUNT, "a page is too small for so many elements"
         page = self._next
-        size = PAGE_HEADER_BYTES + len(content)
+        size = PAGE_HEADER_BYTES + len(elements) + parts_bytes
         span = -(-size // self._page_bytes)
         self._next += span
-        header = PAGE_HEADER.pack(page, flags, count, span - 1)
-        self._file.write(b"".join((header, content, bytes(span * self._page_bytes - size))))
+        self._unwritten.append(PAGE_HEADER.pack(page, flags, count, span - 1))
+        self._unwritten.append(elements)
+        self._unwritten.extend(parts)
+        self._unwritten.append(bytes(span * self._page_bytes - size))
         return page

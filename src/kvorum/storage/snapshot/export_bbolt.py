@@ -22,19 +22,21 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from typing import BinaryIO
 
+from kvorum.base.steps import Steps
 from kvorum.raft.codec import CodecError, decode_conf_state, encode_conf_state
-from kvorum.runtime import garbage
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, end_as_damaged, end_with_member
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.crash import explain_crashes
-from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity, FileReplacedError
-from kvorum.storage.snapshot.bbolt_writer import BboltWriter
+from kvorum.storage.mvcc.lmdb.files import CommittedReader, CommittedTables, FileIdentity, FileReplacedError
+from kvorum.storage.snapshot.bbolt_writer import BboltWriter, in_batches
 from kvorum.storage.snapshot.schema import (
     BUCKETS,
     CLUSTER_VERSION,
+    KEY,
     META,
     SnapshotPosition,
+    keys_to_etcd,
     own_position,
     to_etcd,
     with_storage_version,
@@ -54,6 +56,13 @@ class ExportResult:
     """Raft's configuration as protobuf, in hex."""
     v2_bytes: int
     revision: int
+
+    @classmethod
+    def of(cls, view: CommittedTables, size: int, v2_bytes: int) -> "ExportResult":
+        """Describe an export of these tables."""
+        position = own_position(lambda key: view.get(META, key))
+        conf_state = encode_conf_state(position.conf_state).hex()
+        return cls(size, position.index, position.term, conf_state, v2_bytes, view.revision())
 
     def to_line(self) -> bytes:
         """Encode the result as one line of JSON."""
@@ -81,20 +90,31 @@ def export(view: CommittedReader, file: BinaryIO, *, with_v3: bool = True, with_
         BackendError: the database cannot be read completely.
         CodecError: the database's configuration cannot be decoded.
     """
-    view.check_is_store()
     writer = BboltWriter(file)
+    for _ in export_in_steps(view, writer, with_v3=with_v3, with_v2=with_v2):
+        writer.flush()
+    return writer.finish()
+
+
+def export_in_steps(
+    view: CommittedTables, writer: BboltWriter, *, with_v3: bool, with_v2: bool
+) -> Steps[None]:
+    """Pass the buckets of ``export`` to a writer, which the caller flushes after each step, and finishes."""
+    view.check_is_store()
     for bucket in BUCKETS:
+        if bucket == KEY:
+            yield from writer.bucket_in_steps(KEY, map(keys_to_etcd, view.revisions() if with_v3 else ()))
+            continue
         records = to_etcd(bucket, view.records(bucket))
         if not with_v3:
             records = without_v3(bucket, records)
         if bucket == META:
             records = with_storage_version(records, view.get(b"cluster", CLUSTER_VERSION))
-        writer.bucket(bucket, records)
+        yield from writer.bucket_in_steps(bucket, in_batches(records))
     if with_v2:
         from kvorum.storage.snapshot.v2_buckets import write_v2  # imported late, as in ``v2_tree``
 
-        write_v2(view, writer)
-    return writer.finish()
+        yield from write_v2(view, writer)
 
 
 def v2_tree(view: CommittedReader, form: str) -> bytes:
@@ -134,12 +154,10 @@ def main(argv: Sequence[str]) -> int:
 
 def report(view: CommittedReader, size: int, v2: bytes) -> SnapshotPosition:
     """Write the result and the v2 tree to standard output. Returns the log position in the result."""
-    position = own_position(lambda key: view.get(META, key))
-    conf_state = encode_conf_state(position.conf_state).hex()
-    result = ExportResult(size, position.index, position.term, conf_state, len(v2), view.revision())
+    result = ExportResult.of(view, size, len(v2))
     sys.stdout.buffer.write(result.to_line())
     sys.stdout.buffer.write(v2)
-    return position
+    return result.position
 
 
 def run_export(argv: Sequence[str], write: Callable[[CommittedReader, bytes], None]) -> int:
@@ -162,6 +180,4 @@ def run_export(argv: Sequence[str], write: Callable[[CommittedReader, bytes], No
 if __name__ == "__main__":
     end_with_member()
     explain_crashes(sys.argv[2], end_as_damaged)
-    garbage.own_process()
-    garbage.freeze(None)  # so that neither the export nor the exit examines the modules
     sys.exit(main(sys.argv[1:]))

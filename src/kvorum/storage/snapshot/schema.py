@@ -24,6 +24,7 @@ from kvorum.proto.go_messages import parse_from_go
 from kvorum.raft.codec import decode_conf_state, encode_conf_state
 from kvorum.raft.types import ConfState
 from kvorum.storage.mvcc.backend import CONF_STATE, CONSISTENT_INDEX, KEY_TABLE, META_TABLE, TERM
+from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES
 from kvorum.storage.mvcc.keyvalue import parse
 from kvorum.storage.mvcc.revision import etcd_key, from_etcd_key, is_tombstone, main_of
 
@@ -95,9 +96,7 @@ def _number(value: bytes | None) -> int:
 
 
 def to_etcd(bucket: bytes, records: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    """Convert records of a Kvorum table to those of etcd's bucket."""
-    if bucket == KEY:
-        return map(_with_etcd_key, records)  # a list would hold the whole table
+    """Convert records of a Kvorum table to those of etcd's bucket. ``key`` has ``keys_to_etcd``."""
     if bucket == META:
         return iter(
             [
@@ -111,8 +110,9 @@ def to_etcd(bucket: bytes, records: Iterable[tuple[bytes, bytes]]) -> Iterator[t
     return iter(records)
 
 
-def _with_etcd_key(record: tuple[bytes, bytes]) -> tuple[bytes, bytes]:
-    return etcd_key(record[0]), record[1]
+def keys_to_etcd(batch: tuple[list[bytes], list[bytes]]) -> tuple[list[bytes], list[bytes]]:
+    """Convert a batch of revisions and their stored values to the keys and values of etcd's bucket."""
+    return [etcd_key(packed) for packed in batch[0]], [stored[:-CHECKSUM_BYTES] for stored in batch[1]]
 
 
 def with_storage_version(

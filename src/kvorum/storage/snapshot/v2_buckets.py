@@ -10,9 +10,10 @@ also records the log position and the revision of the backup, which show whether
 from collections.abc import Iterable
 from typing import Final, TypeAlias
 
-from kvorum.storage.mvcc.lmdb.files import CommittedReader
+from kvorum.base.steps import Steps
+from kvorum.storage.mvcc.lmdb.files import CommittedTables
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
-from kvorum.storage.snapshot.bbolt_writer import BboltWriter
+from kvorum.storage.snapshot.bbolt_writer import BboltWriter, in_batches
 from kvorum.storage.snapshot.schema import META, SnapshotPosition, etcds_position, own_position
 from kvorum.storage.v2.tables import LACKS_KEY, NODE_TABLE, STATE_TABLE, has_client_nodes, select_nodes
 
@@ -21,7 +22,7 @@ _REVISION_KEY: Final = b"revision"
 Tables: TypeAlias = dict[bytes, Iterable[tuple[bytes, bytes]]]
 
 
-def write_v2(view: CommittedReader, writer: BboltWriter) -> None:
+def write_v2(view: CommittedTables, writer: BboltWriter) -> Steps[None]:
     """Add the buckets to a backup. Raises OSError if the tree lacks writes (``server/v2/recovery.py``)."""
     if not has_client_nodes(view.records(NODE_TABLE)):
         return
@@ -30,8 +31,9 @@ def write_v2(view: CommittedReader, writer: BboltWriter) -> None:
         raise OSError("the member still waits for the v2 keys of another member: back up that one")
     state[_POSITION_KEY] = _encode(own_position(dict(view.records(META)).get))
     state[_REVISION_KEY] = view.revision().to_bytes(8, "big")
-    writer.bucket(STATE_TABLE, sorted(state.items()))
-    writer.bucket(NODE_TABLE, select_nodes(view.records(NODE_TABLE), members=False))
+    yield from writer.bucket_in_steps(STATE_TABLE, in_batches(sorted(state.items())))
+    nodes = select_nodes(view.records(NODE_TABLE), members=False)
+    yield from writer.bucket_in_steps(NODE_TABLE, in_batches(nodes))
 
 
 def read_v2(reader: BboltReader) -> Tables:

@@ -16,6 +16,7 @@ from kvorum.runtime.helpers import process
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED
 from kvorum.storage.damage import REMEDY
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
+from kvorum.storage.mvcc.revision import revision
 from kvorum.storage.mvcc.store import Store
 from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl
@@ -58,6 +59,17 @@ def test_a_defragmentation_reports_a_damaged_page(kvorum: Member, connect) -> No
         file.write(b"\xff" * PAGE)
     assert Etcdctl(kvorum.endpoint).run("defrag", check=False).status != 0
     kvorum.wait_log(f"the database {database} is damaged")
+
+
+def test_a_backup_reports_a_bad_page_and_the_member_continues(kvorum: Member, connect, tmp_path) -> None:
+    client = connect(kvorum)
+    database = fill(kvorum, client)
+    with database.open("r+b") as file:  # a node has the size of its value, its flags, and the key's size
+        file.seek(file.read().index(b"\1\0\x0c\0" + revision(2, 0)) - 4)
+        file.write((1 << 28).to_bytes(4, "little"))  # LMDB would read beyond the end of the file
+    assert Etcdctl(kvorum.endpoint).run("snapshot", "save", str(tmp_path / "b"), check=False).status != 0
+    kvorum.wait_log(f"the database {database} is damaged")
+    assert client.status().version
 
 
 @pytest.mark.parametrize("helper", ["export_records", "compact_copy"])

@@ -12,9 +12,11 @@ file is unusable.
 """
 
 import os
+from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, nullcontext, suppress
+from itertools import chain, islice
 from typing import Final, NamedTuple, final
 
 import lmdb
@@ -40,7 +42,7 @@ from kvorum.storage.mvcc.lmdb.pages import PageFile
 from kvorum.storage.mvcc.lmdb.walk import check_in_steps, check_structure
 from kvorum.storage.mvcc.records import RecordFile, TableRecords
 from kvorum.storage.mvcc.revision import main_of
-from kvorum.storage.mvcc.unfinished import without_unfinished
+from kvorum.storage.mvcc.unfinished import UNFINISHED_REVISION, without_unfinished
 from kvorum.storage.own_directory import check_not_replaced
 
 BULK_COMMIT_RECORDS: Final = 100_000
@@ -82,70 +84,18 @@ class FileIdentity(NamedTuple):
             ) from None
 
 
-@final
-class CommittedReader:
-    """The last committed state of a database that another process has open. Use it as a context manager.
+class CommittedTables:
+    """The tables of one commit, in a read transaction that the caller ends."""
 
-    Args:
-        path: the database file.
-        map_bytes: address space, as much as the writer has.
-        expected: the identity that the files must have; None for a database that no process has open.
-        only: the tables whose structure is checked first, if no process has the file open; None for all.
-
-    Raises:
-        FileReplacedError: the files have another identity.
-        BackendError: the files cannot be opened.
-        DamagedDatabaseError: here, and from every read that meets damage (``records.py``).
-    """
-
-    def __init__(
-        self, path: str, map_bytes: int, expected: FileIdentity | None, only: Collection[bytes] | None = None
-    ) -> None:
+    def __init__(self, path: str, txn: "lmdb.Transaction[bytes]", tables: dict[bytes, TableRecords]) -> None:
         self._path: Final = path
-        self._expected: Final = expected
-        try:
-            if expected is not None and FileIdentity.of(path) != expected:
-                raise FileReplacedError(path)
-            with readable_file(path, only) if expected is None else nullcontext(path) as readable:
-                self._env: Final = open_file(
-                    readable, map_size=map_bytes, readonly=True, lock=expected is not None
-                )
-            try:
-                self._env.reader_check()  # killed readers fill LMDB's table while the member commits nothing
-                self._txn: Final = self._env.begin()
-                if expected is not None and FileIdentity.of(path) != expected:
-                    raise FileReplacedError(path)
-                self._file: Final = RecordFile(path, self._env, self._txn)
-                self._tables: Final = self._file.tables
-            except BaseException:
-                self._env.close()
-                raise
-        except (lmdb.Error, OSError) as error:
-            if expected is None and only is not None and isinstance(error, lmdb.Error):
-                check_structure(path, as_synced=True)  # LMDB also looks at the roots of the other trees
-            if expected is not None and isinstance(error, lmdb.Error) and (damage := proven_damage(path)):
-                raise damage from error
-            raise BackendError(f"cannot read the database {path} beside its writer: {error}") from error
+        self._txn: Final = txn
+        self._tables: Final = tables
 
     @property
     def tables(self) -> list[bytes]:
         """Names of the tables, in order."""
         return list(self._tables)
-
-    @property
-    def has_checksums(self) -> bool:
-        """Whether the file has format 5 or a later one."""
-        return self._file.is_checked
-
-    @property
-    def size_in_use(self) -> int:
-        """The size of the pages of all tables."""
-        stats = [self._txn.stat(table.db) for table in self._tables.values()]
-        return sum(s["psize"] * (s["branch_pages"] + s["leaf_pages"] + s["overflow_pages"]) for s in stats)
-
-    def count_records(self) -> int:
-        """Return how many records all tables have."""
-        return sum(self._txn.stat(table.db)["entries"] for table in self._tables.values())
 
     def get(self, table: bytes, key: bytes) -> bytes | None:
         """Return the value of a key, None if the key or the table does not exist."""
@@ -167,6 +117,87 @@ class CommittedReader:
         """Do the same for a table that exists, but include the changes of an unfinished revision."""
         return self._tables[table].iterate(self._txn, is_whole=True)
 
+    def revisions(self) -> Iterator[tuple[list[bytes], list[bytes]]]:
+        """Yield the same as ``records`` for the table ``key``, but as ``TableRecords.batches``."""
+        unfinished = self.get(META_TABLE, UNFINISHED_REVISION)
+        for keys, stored in self._tables[KEY_TABLE].batches(self._txn, b"", is_whole=True):
+            end = len(keys) if unfinished is None else bisect_left(keys, unfinished)
+            yield (keys, stored) if end == len(keys) else (keys[:end], stored[:end])
+
+    def check_is_store(self) -> None:
+        """Raise BackendError unless the tables of every store were found. A copy would be empty otherwise."""
+        if not {KEY_TABLE, META_TABLE} <= self._tables.keys():
+            raise BackendError(
+                f"the database {self._path} lacks the tables key and meta: it has {self.tables}"
+            )
+
+    def revision(self) -> int:
+        """Return the newest revision that has a record or was compacted, even if it is unfinished."""
+        last = self._tables[KEY_TABLE].last_key(self._txn)
+        marks = (self.get(META_TABLE, name) for name in (SCHEDULED_COMPACT, FINISHED_COMPACT))
+        compacted = [main_of(mark) for mark in marks if mark]  # etcd's form also begins with the revision
+        return max(1, main_of(last) if last else 0, *compacted)
+
+
+@final
+class CommittedReader(CommittedTables):
+    """The last committed state of a database that another process has open. Use it as a context manager.
+
+    Args:
+        path: the database file.
+        map_bytes: address space, as much as the writer has.
+        expected: the identity that the files must have; None for a database that no process has open.
+        only: the tables whose structure is checked first, if no process has the file open; None for all.
+
+    Raises:
+        FileReplacedError: the files have another identity.
+        BackendError: the files cannot be opened.
+        DamagedDatabaseError: here, and from every read that meets damage (``records.py``).
+    """
+
+    def __init__(
+        self, path: str, map_bytes: int, expected: FileIdentity | None, only: Collection[bytes] | None = None
+    ) -> None:
+        self._expected: Final = expected
+        try:
+            if expected is not None and FileIdentity.of(path) != expected:
+                raise FileReplacedError(path)
+            with readable_file(path, only) if expected is None else nullcontext(path) as readable:
+                self._env: Final = open_file(
+                    readable, map_size=map_bytes, readonly=True, lock=expected is not None
+                )
+            try:
+                self._env.reader_check()  # killed readers fill LMDB's table while the member commits nothing
+                txn = self._env.begin()
+                if expected is not None and FileIdentity.of(path) != expected:
+                    raise FileReplacedError(path)
+                self._file: Final = RecordFile(path, self._env, txn)
+                super().__init__(path, txn, self._file.tables)
+            except BaseException:
+                self._env.close()
+                raise
+        except (lmdb.Error, OSError) as error:
+            if expected is None and only is not None and isinstance(error, lmdb.Error):
+                check_structure(path, as_synced=True)  # LMDB also looks at the roots of the other trees
+            if expected is not None and isinstance(error, lmdb.Error) and (damage := proven_damage(path)):
+                raise damage from error
+            raise BackendError(f"cannot read the database {path} beside its writer: {error}") from error
+
+    @property
+    def has_checksums(self) -> bool:
+        """Whether the file has format 5 or a later one."""
+        return self._file.is_checked
+
+    @property
+    def size_in_use(self) -> int:
+        """The size of the pages of all tables."""
+        stats = [self._txn.stat(table.db) for table in self._tables.values()]
+        return sum(s["psize"] * (s["branch_pages"] + s["leaf_pages"] + s["overflow_pages"]) for s in stats)
+
+    def count_records(self) -> int:
+        """Return how many records all tables have."""
+        return sum(self._txn.stat(table.db)["entries"] for table in self._tables.values())
+
     def verify(self, progress: Callable[[int], None] | None = None) -> int:
         """Verify checksum, order, count and digest of the records of all tables. Returns their number.
 
@@ -186,20 +217,6 @@ class CommittedReader:
         if progress is not None:
             progress(size)
         return count
-
-    def check_is_store(self) -> None:
-        """Raise BackendError unless the tables of every store were found. A copy would be empty otherwise."""
-        if not {KEY_TABLE, META_TABLE} <= self._tables.keys():
-            raise BackendError(
-                f"the database {self._path} lacks the tables key and meta: it has {self.tables}"
-            )
-
-    def revision(self) -> int:
-        """Return the newest revision that has a record or was compacted, even if it is unfinished."""
-        last = self._tables[KEY_TABLE].last_key(self._txn)
-        marks = (self.get(META_TABLE, name) for name in (SCHEDULED_COMPACT, FINISHED_COMPACT))
-        compacted = [main_of(mark) for mark in marks if mark]  # etcd's form also begins with the revision
-        return max(1, main_of(last) if last else 0, *compacted)
 
     def copy_to(self, path: str) -> None:
         """Copy the database durably to a new file, leaving out its free pages.
@@ -296,14 +313,12 @@ def _for_one_commit(
     first: tuple[bytes, bytes], others: Iterator[tuple[bytes, bytes]]
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yield ``first``, and as many of the others as one commit may have."""
-    yield first
-    left = _BULK_COMMIT_BYTES - len(first[1])
-    for _ in range(BULK_COMMIT_RECORDS - 1):
-        record = next(others, None) if left > 0 else None
-        if record is None:
-            return
-        left -= len(record[1])
+    left = _BULK_COMMIT_BYTES
+    for record in chain([first], islice(others, BULK_COMMIT_RECORDS - 1)):
         yield record
+        left -= len(record[1])
+        if left <= 0:
+            return
 
 
 @final
