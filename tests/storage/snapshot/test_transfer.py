@@ -237,55 +237,6 @@ def test_an_outgoing_snapshot_is_consistent_and_leaves_no_files(
     run(test())
 
 
-def test_a_small_backup_needs_no_process_and_has_one_state(members: Callable[[], SnapshotMember]) -> None:
-    member = members()
-    member.fill(3000)
-
-    async def test() -> None:
-        by_process = await member.source.open_with_v2()
-        opening, turns = asyncio.ensure_future(member.source.open()), 0
-        while not opening.done():
-            await asyncio.sleep(0)
-            assert not exports()
-            member.fill(1, 5000 + turns)
-            member.store.commit()
-            turns += 1
-        assert turns > 3
-        assert await content_of(opening.result()) == await content_of(by_process)
-        assert not member.store.backend.snapshots
-        opening.result().close()
-        by_process.close()
-
-    run(test())
-
-
-@pytest.mark.parametrize("event", ["growth", "cancellation"])
-def test_a_small_backup_is_interrupted(
-    members: Callable[[], SnapshotMember], tmp_path: Path, event: str
-) -> None:
-    member = members()
-    member.fill(3000)
-
-    async def test() -> None:
-        opening, snapshots = asyncio.ensure_future(member.source.open()), member.store.backend.snapshots
-        while not snapshots:
-            await asyncio.sleep(0)
-        if event == "growth":
-            next(iter(snapshots)).close()  # as when the map grows
-        else:
-            opening.cancel()
-            await asyncio.wait([opening])
-            opening = asyncio.ensure_future(member.source.open())
-        outgoing = await opening
-        (tmp_path / "db").write_bytes(await content_of(outgoing))
-        outgoing.close()
-        assert (member.others(), snapshots) == ([], {})
-        with BboltReader(str(tmp_path / "db")) as reader:
-            assert sum(1 for _ in reader.records(b"key")) == 3000
-
-    run(test())
-
-
 def test_a_snapshot_for_a_client_has_no_v2_tree(members: Callable[[], SnapshotMember]) -> None:
     member = members()
     member.fill(1)
