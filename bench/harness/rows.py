@@ -276,7 +276,7 @@ _FURTHER_DEFAULTS: Final = (
     "lease-grant lease-renew lease-list lease-revoke follower-lease-ttl",
     "lock election-campaign election-leader election-proclaim",
     "member-list member-add member-update member-promote move-leader",
-    "status alarm-list downgrade hash-database hash-kv snapshot defragment",
+    "status alarm-list downgrade hash-database hash-kv snapshot defragment restore-backup",
     "login-first auth-switch auth-status user-add user-password user-grant user-get user-list",
     "role-add role-grant role-get role-list",
     "v2-put-64 overload-renewal paced-bytes reconnect time-old-count",

@@ -6,7 +6,7 @@ from the member, which are met here as follows:
 - LMDB can crash on a damaged page. So a thread first checks the structure of the tables.
 - A page that is not in the kernel's cache would block the event loop. That check has just read them all.
   The file is written by a thread as well.
-- The work would delay requests. It runs in steps of a millisecond, and the loop is free after each of them.
+- The work would delay requests. It runs in short steps, and the loop is free after each of them.
 """
 
 import asyncio

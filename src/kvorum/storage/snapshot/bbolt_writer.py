@@ -30,12 +30,12 @@ from kvorum.storage.snapshot.bbolt_format import (
 
 _META_PAGES: Final = 2
 _MIN_CHILDREN: Final = 2
-_UNUSED_SHARE: Final = 16
+_UNUSED_SHARE: Final = 64
 """A leaf continues in overflow pages until at most one in this many of its bytes is unused. Otherwise a value
 of 2 kB would take a page of 4 kB. bbolt splits such a leaf when it changes it."""
-_STEP_BYTES: Final = 1024 * 1024
-_STEP_RECORDS: Final = 2048
-"""Either takes about a millisecond to read and to lay out."""
+_STEP_BYTES: Final = 256 * 1024
+_STEP_RECORDS: Final = 512
+"""Either takes about 0.3 ms to read and to lay out. A request may wait for a step in each of its turns."""
 _BATCH_RECORDS: Final = 16
 _LEAF_HEADS: Final[dict[int, Struct]] = {}
 """Packers for the heads of ``n`` elements at once."""

@@ -145,7 +145,7 @@ def main(argv: Sequence[str]) -> int:
     def write(view: CommittedReader, v2: bytes) -> None:
         size = 0
         for descriptor in argv[5:]:
-            with os.fdopen(int(descriptor), "wb", 1 << 20) as file:
+            with os.fdopen(int(descriptor), "wb") as file:
                 size = export(view, file, with_v2=argv[0] == "none")
         report(view, size, v2)
 
