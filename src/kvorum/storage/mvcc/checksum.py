@@ -9,7 +9,7 @@ Two records of ``meta`` describe the file itself (``file_format.py``). Of these,
 only record without a checksum, because earlier releases must be able to read it.
 """
 
-from struct import Struct, unpack
+from struct import Struct
 from typing import Final
 
 from crc32c import crc32c
@@ -41,10 +41,9 @@ def unseal(table: bytes, key: bytes, stored: bytes) -> bytes | None:
 
 def sum_of_checksums(stored: list[bytes]) -> int:
     """Return what stored values contribute to the digest of their table."""
-    total: int = sum(unpack(f"<{len(stored)}I", b"".join([value[-CHECKSUM_BYTES:] for value in stored])))
-    return total
+    return sum(checksum_in(value) for value in stored)
 
 
 def checksum_in(stored: bytes) -> int:
-    """Return the checksum of a stored value as a number."""
-    return int.from_bytes(stored[-CHECKSUM_BYTES:], "little")
+    """Return the checksum of a stored value as a number. Compiled, this arithmetic creates no objects."""
+    return stored[-4] | stored[-3] << 8 | stored[-2] << 16 | stored[-1] << 24

@@ -365,6 +365,11 @@ class KeyIndex:
         past = pasts.get(key)
         if past is None:
             return b""
+        if isinstance(past, bytes) and len(past) > REVISION_BYTES and past.startswith(revision):
+            later = past[REVISION_BYTES:]
+            if later < bound:  # the most frequent case: the oldest revision is superseded by the next
+                pasts[key] = later
+                return revision
         gone, cut = b"", 0
         rest = past if isinstance(past, bytes) else bytes(past[: 2 * REVISION_BYTES])
         if not rest.startswith(revision):

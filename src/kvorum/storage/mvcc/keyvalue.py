@@ -69,7 +69,7 @@ def encode_key(key: bytes) -> bytes:
 
 def key_of(kv: bytes) -> bytes:
     """Return the key of a serialized KeyValue."""
-    if not kv or kv[0] != _KEY:
+    if not len(kv) or kv[0] != _KEY:
         return b""
     length = kv[1]
     if length < 0x80:

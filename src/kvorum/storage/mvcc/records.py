@@ -312,17 +312,15 @@ class TableRecords:
         return None if stored is None else self._forget(key, stored)
 
     def delete_verified(self, txn: lmdb.Transaction[bytes], keys: list[bytes], checksums: int) -> None:
-        """Remove nearby revisions, in order, without reading them again. Commit nothing after an error.
+        """Remove ascending revisions without reading them again. Commit nothing after an error.
 
         ``checksums`` is the ``sum_of_checksums`` of what ``batches`` has returned for them.
         """
         if checksums > self.digest:
             raise self._damaged(keys[0], "is outdated")
-        cursor = txn.cursor(self.db)
-        current, seek, delete = cursor.key, cursor.set_key, cursor.delete
+        delete, db = txn.delete, self.db
         for key in keys:
-            # A deletion leaves the cursor on the next record, which often saves the search.
-            if not ((current() == key or seek(key)) and delete()):
+            if not delete(key, b"", db):
                 raise self.missing(key)
         self.digest -= checksums
         if self.listed is not None:
