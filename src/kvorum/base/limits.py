@@ -251,7 +251,7 @@ smaller than the value it deletes."""
 MAX_BACKEND_TABLES: Final = 32
 """Named tables in the database (etcd has 10 buckets)."""
 COMPACTION_BATCH: Final = 1000
-"""``--experimental-compaction-batch-limit``: revisions that a compaction deletes before it commits."""
+"""``--experimental-compaction-batch-limit``: revisions that a compaction handles between two pauses."""
 MIN_KEYS_TO_FREEZE: Final = 65_536
 """When this many keys (or an eighth of all) have been added, the store hides itself from the garbage
 collector. A collection visits each key, which stops the process for 25 ms at a million keys."""

@@ -560,7 +560,7 @@ class Store:
 
         If ``batch`` is not 0, the step visits at most that many changes.
 
-        It commits after each thousand deletions. It makes no progress during a defragmentation, or while a
+        It commits after changing many pages. It makes no progress during a defragmentation, or while a
         reader or a HashKV job pins a revision below the compaction's, or after it has met a damaged record.
 
         Raises:
@@ -603,11 +603,11 @@ class Store:
         if self.compaction_fault:
             raise DamagedDatabaseError(self.backend.path, self.compaction_fault)
 
-    def revisions_compacted(self, count: int) -> None:
-        """Count revisions that a compaction has deleted from the open transaction."""
+    def revisions_compacted(self, count: int, pages: int) -> None:
+        """Count revisions that a compaction has deleted from the open transaction, and their pages."""
         self.compacted_revisions += count
         self.compaction_work += count
-        self.backend.note_changes(count, count * self.backend.change_bytes)
+        self.backend.note_changes(count, pages * self.backend.change_bytes)
 
     def hold_compactions(self) -> None:
         """Keep compactions waiting until ``release_compactions``, for a defragmentation."""

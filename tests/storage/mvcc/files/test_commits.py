@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from kvorum.base.limits import COMPACTION_BATCH, MAX_COMMIT_BYTES
+from kvorum.base.limits import MAX_COMMIT_BYTES
 from kvorum.runtime import failpoint
 from kvorum.storage.mvcc.backend import CHANGE_OVERHEAD_BYTES, take_batch
 from kvorum.storage.mvcc.errors import BackendError
@@ -73,10 +73,12 @@ def test_a_failed_migration_leaves_one_complete_database(tmp_path, path, step):
 )
 def test_a_failed_compaction_is_finished_after_a_restart(path, name):
     store = Store.open(path, clock=float, synced=False)
-    for values in ([b"old"] * COMPACTION_BATCH, [b"new"]):
-        with store.write() as txn:
-            for value in values:
-                txn.put(b"k", value)
+    with store.write() as txn:
+        for number in range(1100):  # so many scattered deletions need a commit between them
+            txn.put(b"k", b"old")
+            txn.put(b"kept %d" % number, b"")
+    with store.write() as txn:
+        txn.put(b"k", b"new")
     store.compact(3)
     store.commit()
     with failing_at(name):
@@ -84,7 +86,7 @@ def test_a_failed_compaction_is_finished_after_a_restart(path, name):
     store.backend.abandon()
     with closing(Store.open(path, clock=float, synced=False)) as store:
         store.compact_now()
-        assert (store.backend.count_records(), store.get(b"k")[-3:]) == (1, b"new")
+        assert (store.backend.count_records(), store.get(b"k")[-3:]) == (1101, b"new")
 
 
 def test_changes_are_counted_until_their_commit(path):

@@ -112,6 +112,28 @@ def test_compactions_queue_and_report_when_they_are_done(tmp_path: Path) -> None
     store.close()
 
 
+@pytest.mark.parametrize(
+    ("count", "size", "is_scattered", "commits"),
+    [(4200, 100, False, 0), (4200, 100, True, 4), (70, 1 << 20, False, 1)],
+)
+def test_commits_follow_the_changed_pages(
+    tmp_path: Path, count: int, size: int, is_scattered: bool, commits: int
+) -> None:
+    store = Store.open(str(tmp_path / "db"), clock=float, synced=False)
+    with store.write() as txn:
+        for number in range(count):
+            txn.put(b"k", bytes(size))
+            if is_scattered:
+                txn.put(b"kept %d" % number, b"")
+    store.compact(store.revision)
+    store.commit()
+    before = store.statistics().commits
+    while not store.compaction_step(1.0, float):
+        pass
+    assert store.statistics().commits - before == commits
+    store.close()
+
+
 @pytest.mark.long
 def test_work_stops_when_the_budget_is_spent(tmp_path: Path) -> None:
     store = write_history(tmp_path / "db", 3, 3000)
@@ -132,7 +154,6 @@ def test_work_stops_when_the_budget_is_spent(tmp_path: Path) -> None:
         now = store.statistics().compacted_revisions
         assert now - before <= 3 * 64
         before = now
-    assert store.statistics().commits > 3
     store.close()
 
 

@@ -30,7 +30,6 @@ from typing import TYPE_CHECKING, Final, final
 
 import lmdb
 
-from kvorum.base.limits import COMPACTION_BATCH
 from kvorum.runtime import failpoint
 from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES, sum_of_checksums
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
@@ -59,6 +58,10 @@ _SORT_RECORDS: Final = 4096
 """Revisions sorted at once: 1 ms."""
 _PAGE_RECORDS: Final = 8
 """Main revisions per page of the database, roughly; used to estimate how many pages deletions touch."""
+_PAGE_DELETIONS: Final = 4
+"""So many scattered deletions count as a page even within one transaction, which may fill many pages."""
+_PAGE_FREED_BYTES: Final = 256 * 1024
+"""Freeing so much counts as a page, because a commit sorts and writes the numbers of the free pages."""
 _BUCKET_SHIFT: Final = 12
 """A bucket holds revisions to delete from 4,096 consecutive main revisions."""
 
@@ -83,7 +86,6 @@ class Compaction:
         "_scanned",
         "_store",
         "_touched",
-        "_uncommitted",
         "_verified",
         "on_done",
         "previous",
@@ -105,13 +107,13 @@ class Compaction:
         self._pass: Final = HistoryPass(store.backend)
         self._recent = b""
         """Where the changes since the last compaction begin."""
-        self._verified: Final[deque[tuple[bytes, int, int]]] = deque()
-        """Groups of scanned records to delete: their revisions, the sum of their checksums, their size."""
+        self._verified: Final[deque[tuple[bytes, int, int, int]]] = deque()
+        """Groups of scanned records to delete: their revisions, the sum of their checksums, their size, and
+        the number of kept records between them."""
         self._scanned = False
         self._buckets: dict[int, bytearray] = {}
         self._doomed: list[bytes] = []
         self._found = 0
-        self._uncommitted = 0
         self._touched = 0
 
     def backlog(self) -> Iterator[bytes]:
@@ -129,13 +131,13 @@ class Compaction:
         """
         left = batch if batch > 0 else sys.maxsize
         while True:
-            if self._uncommitted >= COMPACTION_BATCH or self._touched >= MAX_COMPACTION_BATCH_PAGES:
+            if self._touched >= MAX_COMPACTION_BATCH_PAGES:
                 if failpoint.enabled:
                     failpoint.hit("compactBeforeCommitBatch")
                 self._store.commit()
                 if failpoint.enabled:
                     failpoint.hit("compactAfterCommitBatch")
-                self._uncommitted = self._touched = 0
+                self._touched = 0
             elif not self._scanned and not self._doomed and self._found < MAX_COMPACTION_BACKLOG_BYTES:
                 left -= self._scan(min(left, _SCAN_RECORDS))
             elif self._found:
@@ -195,21 +197,23 @@ class Compaction:
         unkept: list[int] = []
         for at, packed in enumerate(revisions):
             gone = index.prune(key_of_stored(stored[at]), packed, compacted, self._bound)
-            if len(gone):
+            if gone == packed:
+                unkept.append(at)
+            elif len(gone):
                 if gone.endswith(packed):
                     unkept.append(at)
-                if gone != packed:
-                    self._collect(gone.removesuffix(packed))
+                self._collect(gone.removesuffix(packed))
         index.prune_finished()
         for first in range(0, len(unkept), _DELETE_RECORDS):
             group = unkept[first : first + _DELETE_RECORDS]
-            self._add_group([revisions[at] for at in group], [stored[at] for at in group])
+            kept = group[-1] + 1 - group[0] - len(group)
+            self._add_group([revisions[at] for at in group], [stored[at] for at in group], kept)
         return unkept
 
-    def _add_group(self, revisions: list[bytes], stored: list[bytes]) -> None:
+    def _add_group(self, revisions: list[bytes], stored: list[bytes], kept: int) -> None:
         assert revisions[-1] < self._bound, "a compaction deletes nothing after its revision"
         size = sum(len(value) - CHECKSUM_BYTES for value in stored)
-        self._verified.append((b"".join(revisions), sum_of_checksums(stored), size))
+        self._verified.append((b"".join(revisions), sum_of_checksums(stored), size, kept))
         self._found += _GROUP_BYTES + len(revisions) * REVISION_BYTES
 
     def _collect(self, gone: bytes) -> None:
@@ -245,24 +249,30 @@ class Compaction:
             failpoint.hit("backend_before_compact_slice")
         backend = self._store.backend
         try:
-            deleted, size = self._delete_older() if self._doomed or self._buckets else self._delete_group()
+            is_older = self._doomed or self._buckets
+            deleted, size, most_pages = self._delete_older() if is_older else self._delete_group()
         except (lmdb.Error, DamagedDatabaseError) as error:
             raise backend.fail("delete", error) from error
-        self._touched += min(len(deleted), 1 + (main_of(deleted[-1]) - main_of(deleted[0])) // _PAGE_RECORDS)
+        spanned = 1 + (main_of(deleted[-1]) - main_of(deleted[0])) // _PAGE_RECORDS
+        pages = min(max(spanned, len(deleted) // _PAGE_DELETIONS), most_pages) + size // _PAGE_FREED_BYTES
+        self._touched += pages
         self._found -= len(deleted) * REVISION_BYTES
         backend.key_value_bytes -= size
-        self._store.revisions_compacted(len(deleted))
-        self._uncommitted += len(deleted)
+        self._store.revisions_compacted(len(deleted), pages)
 
-    def _delete_group(self) -> tuple[list[bytes], int]:
-        """Delete records that the scan has verified. Returns their revisions and their size."""
-        packed, checksums, size = self._verified.popleft()
+    def _delete_group(self) -> tuple[list[bytes], int, int]:
+        """Delete records that the scan has verified.
+
+        Returns their revisions, their size, and how many pages the commit writes for them at most. It does
+        not write a page that has lost all its records.
+        """
+        packed, checksums, size, kept = self._verified.popleft()
         backend, revisions = self._store.backend, _records(packed)
         backend.keys.delete_verified(backend.txn, revisions, checksums)
         self._found -= _GROUP_BYTES
-        return revisions, size
+        return revisions, size, min(len(revisions), 1 + kept)
 
-    def _delete_older(self) -> tuple[list[bytes], int]:
+    def _delete_older(self) -> tuple[list[bytes], int, int]:
         """Verify and delete records from before the start of the scan. Returns as ``_delete_group`` does."""
         if not self._doomed:
             self._take()
@@ -276,4 +286,4 @@ class Compaction:
                 raise keys.missing(packed)
             revisions.append(packed)
             size += deleted
-        return revisions, size
+        return revisions, size, len(revisions)
