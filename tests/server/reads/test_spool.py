@@ -3,6 +3,7 @@
 import os
 import random
 import resource
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -209,6 +210,15 @@ def test_a_damaged_block_is_not_sent(spool: Spool) -> None:
     os.pwrite(spool._file.fileno(), b"x", 70_000)
     with pytest.raises(errors.EtcdError, match="wrong checksum"):
         joined([piece])
+
+
+def test_a_sent_chunk_holds_the_heap_only_until_space_is_returned(spool: Spool) -> None:
+    chunk = os.urandom(300_000)
+    references = sys.getrefcount(chunk)
+    assert joined([spool.for_stream()(chunk, LATE)]) == chunk
+    assert sys.getrefcount(chunk) > references
+    spool.return_space()
+    assert sys.getrefcount(chunk) == references
 
 
 def test_streams_use_the_file_only_beyond_their_share_of_memory(tmp_path):

@@ -136,6 +136,10 @@ class Spool:
         """While blocks move: what a garbage collection has freed meanwhile."""
         self._last_failure = "", 0.0
         self._avoid_disk_until = 0.0
+        self._heap_end = b""
+        """The chunk with the highest address since the last ``return_space``. glibc returns memory to the
+        kernel only from the end of its heap, so the next stream can reuse the pages below this chunk. To get
+        them from the kernel again would take a third of its time."""
         self._lock: Final = threading.RLock()  # a garbage collection can free a piece on any thread
         self.file_bytes = 0
         self.used_bytes = 0
@@ -170,6 +174,8 @@ class Spool:
         response.check()
         response.progress_at = self._clock()
         self._reads[response] = None
+        if len(data) > _SHORT_PIECE_BYTES:  # Python keeps small objects outside of the heap
+            self._heap_end = max(self._heap_end or data, data, key=id)
         return self._store_in_memory(response, data, len(data))
 
     def _keep(self, response: _Response, most_bytes: int, data: bytes, size: int) -> Piece:
@@ -360,6 +366,7 @@ class Spool:
         Raises:
             OSError: the disk fails. The responses are unchanged.
         """
+        self._heap_end = b""
         if self._reads:
             free, spare = self._disk_space(0)
             if free < 2 * spare:
