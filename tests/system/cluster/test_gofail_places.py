@@ -29,14 +29,15 @@ def test_the_names_are_those_of_etcd() -> None:
 
 def read_long_history(client: Client, url: str) -> None:
     """Write more than one batch of a compaction and more than a watcher's queue, and read it as streams."""
-    puts = [op_put(b"long/%d" % number, bytes(1000)) for number in range(100)]
-    revisions = [client.txn(success=puts).header.revision for _ in range(150)]
+    puts = [op_put(b"long/%d" % number, bytes(1000)) for number in range(99)]
+    changes = [[*puts, op_put(b"long/kept/%d" % number, b"")] for number in range(150)]
+    revisions = [client.txn(success=each).header.revision for each in changes]
     with WatchCall(client) as watch:
         watch.create(b"long/", b"long0", start_revision=revisions[0])
         sent = []
         while len(sent) < 20 or sent[-20] != sent[-1]:  # a client that keeps up would never fill the queue
             sent.append(metric(url, "etcd_debugging_mvcc_events_total"))
-        watch.events(len(puts) * len(revisions))
+        watch.events(sum(map(len, changes)))
         watch.nothing_before_progress()
     stream = client.channel.unary_stream("/etcdserverpb.KV/RangeStream")
     assert list(stream(pb.RangeRequest(key=b"long/", range_end=b"long0").SerializeToString()))
