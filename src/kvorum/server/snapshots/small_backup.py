@@ -10,22 +10,33 @@ from the member, which are met here as follows:
 """
 
 import asyncio
+import time
+from contextlib import closing
 from typing import BinaryIO, Final
 
 from kvorum.raft.codec import CodecError
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import CommittedTables
-from kvorum.storage.mvcc.lmdb.walk import check_structure
+from kvorum.storage.mvcc.lmdb.pages import PageFile
+from kvorum.storage.mvcc.lmdb.walk import check_in_steps
 from kvorum.storage.snapshot.bbolt_writer import BboltWriter
 from kvorum.storage.snapshot.export_bbolt import ExportResult, export_in_steps
 
 SMALL_DATABASE_BYTES: Final = 64 * 1024 * 1024
 """Exporting this much takes about as long as the start of a process."""
+_PAUSE_SECONDS: Final = 0.0001
 
 
 class NeedsProcessError(Exception):
     """The database may be damaged, or it has grown or was replaced meanwhile."""
+
+
+def _check_pages(path: str, tables: list[bytes]) -> None:
+    """Check the structure of some tables. Without pauses, the loop would wait for the interpreter lock."""
+    with closing(PageFile(path, may_map=True)) as file:
+        for _ in check_in_steps(file, tables):
+            time.sleep(_PAUSE_SECONDS)
 
 
 async def export_in_member(backend: Backend, file: BinaryIO) -> ExportResult:
@@ -45,7 +56,7 @@ async def export_in_member(backend: Backend, file: BinaryIO) -> ExportResult:
                 raise NeedsProcessError
 
         try:
-            await asyncio.to_thread(check_structure, backend.path, view.tables, may_map=True)
+            await asyncio.to_thread(_check_pages, backend.path, view.tables)
         except (BackendError, OSError) as error:
             raise NeedsProcessError from error
         check_open()
