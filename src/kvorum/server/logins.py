@@ -22,6 +22,7 @@ from kvorum.proto.go_strings import text, with_bytes
 from kvorum.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from kvorum.proto.rpc_pb2 import AuthenticateResponse, AuthUserDeleteRequest
 from kvorum.raft.types import ENTRY_NORMAL, Entry
+from kvorum.runtime import timeouts
 from kvorum.runtime.callbacks import settle
 from kvorum.server import requests
 from kvorum.server.auth import Auth
@@ -30,6 +31,9 @@ from kvorum.server.reads.reader import Reader
 from kvorum.state import request_numbers as numbers
 from kvorum.state.apply.applier import Result
 
+OTHER_CHANGES_SECONDS: Final = 0.5
+"""How long a login with JWT waits for changes of other users and roles, because they outdate its token for
+calls with keys. It then takes that token, which can still renew leases, in time for the shortest TTL."""
 _OTHER_TAGS: Final = tuple(
     bytes([number << 3 | 2]) for number in range(numbers.RANGE, numbers.LEASE_CHECKPOINT + 1)
 )
@@ -43,6 +47,7 @@ _CHANGES: Final = frozenset(
         numbers.AUTH_USER_CHANGE_PASSWORD,
         numbers.AUTH_USER_GRANT_ROLE,
         numbers.AUTH_USER_REVOKE_ROLE,
+        numbers.AUTH_ROLE_ADD,
         numbers.AUTH_ROLE_DELETE,
         numbers.AUTH_ROLE_GRANT_PERMISSION,
         numbers.AUTH_ROLE_REVOKE_PERMISSION,
@@ -72,6 +77,10 @@ class VitalLogins:
         self.look_ahead()
         if self._may_change(name):
             await self._reader.catch_up()
+        elif not self._auth.tokens.is_logged and self._changed_at:
+            with suppress(TimeoutError):
+                async with timeouts.after(OTHER_CHANGES_SECONDS):
+                    await self._reader.catch_up()
 
     async def issue_token(self, name: str) -> bytes:
         """Return the encoded response with a user's new token. A signed one is issued without waiting.

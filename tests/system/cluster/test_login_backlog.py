@@ -3,7 +3,7 @@
 import json
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import grpc
@@ -30,6 +30,30 @@ def log_in_by_json(member: embed.Member, name: str) -> str:
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     with opener.open(f"{member.endpoint}/v3/auth/authenticate", body, 20) as response:
         return str(json.load(response)["token"])
+
+
+def test_a_jwt_from_a_member_that_is_a_little_behind_is_not_too_old(tmp_path: Path) -> None:
+    """On a busy machine, the member may need longer than the login waits. So some attempts may fail."""
+    (key := tmp_path / "key").write_text("k" * 64)
+    with embed.Cluster(3, bcrypt_cost=4, auth_token=f"jwt,sign-method=HS256,priv-key={key}") as cluster:
+        leader = cluster.leader()
+        follower = next(member for member in cluster.members if member is not leader)
+        endpoints = (member.endpoint.removeprefix("http://") for member in (leader, follower))
+        with closing(Users(next(endpoints))) as fast, closing(Users(next(endpoints))) as slow:
+            fast.add("root", "root")
+            fast.enable()
+            log_in(slow, "root", "root")
+            follower.set_failpoint(SLOW, "sleep(10)")
+            for attempt in range(10):
+                root = fast.log_in("root")
+                with ThreadPoolExecutor(30) as pool:
+                    list(pool.map(root.put, [b"backlog"] * 30, [b""] * 30))
+                root.auth("RoleAdd", name=f"other{attempt}")
+                token = slow.log_in("root")
+                with suppress(grpc.RpcError):
+                    token.put(b"key", b"")
+                    return
+    pytest.fail("every token was too old")
 
 
 @pytest.mark.parametrize("kind", ["simple", "jwt"])
