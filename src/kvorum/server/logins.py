@@ -77,7 +77,7 @@ class VitalLogins:
         self.look_ahead()
         if self._may_change(name):
             await self._reader.catch_up()
-        elif not self._auth.tokens.is_logged and self._changed_at:
+        elif not self._auth.tokens.is_logged and self._has_changes():
             with suppress(TimeoutError):
                 async with timeouts.after(OTHER_CHANGES_SECONDS):
                     await self._reader.catch_up()
@@ -129,6 +129,9 @@ class VitalLogins:
                 response = self._auth.applier.log_in(body, entry.index)
                 self._auth.assigned_early[entry.index] = None
                 self._proposer.proposals.applied(request_id, entry.data, Result(0, response))
+
+    def _has_changes(self) -> bool:
+        return max(self._changed_at.values(), default=0) > self._position.applied_index
 
     def _may_change(self, name: str) -> bool:
         """Return whether entries that were read, and are not applied, concern a user."""

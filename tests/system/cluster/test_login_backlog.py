@@ -45,11 +45,11 @@ def test_a_jwt_from_a_member_that_is_a_little_behind_is_not_too_old(tmp_path: Pa
             log_in(slow, "root", "root")
             follower.set_failpoint(SLOW, "sleep(10)")
             for attempt in range(10):
-                root = fast.log_in("root")
+                root = fast.log_in("root", "root")
                 with ThreadPoolExecutor(30) as pool:
                     list(pool.map(root.put, [b"backlog"] * 30, [b""] * 30))
                 root.auth("RoleAdd", name=f"other{attempt}")
-                token = slow.log_in("root")
+                token = slow.log_in("root", "root")
                 with suppress(grpc.RpcError):
                     token.put(b"key", b"")
                     return
