@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvorum.base.call_site import called_at
 from kvorum.base.duration import Duration
 from kvorum.errors import ERR_NO_SPACE
 from kvorum.telemetry.logging import (
@@ -111,6 +112,15 @@ def test_the_caller_is_the_code_that_logs() -> None:
     assert callers[0].startswith("telemetry/test_logger.py:")
     assert callers[1].startswith("telemetry/test_logger.py:")
     assert callers[2] == "else/where.py:1"
+
+
+def test_equal_code_in_two_files_has_two_callers() -> None:
+    """Code objects are compared without their file, and those of the compiled build's calls are all alike."""
+    lines = Lines()
+    log = Logger([lines])
+    for file in ("a/one.py", "b/other.py"):
+        called_at(file, 7, log.info)("x")
+        assert lines.last["caller"] == f"{file}:7"
 
 
 def test_the_cache_of_callers_is_bounded() -> None:

@@ -24,7 +24,6 @@ import traceback
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from json.encoder import encode_basestring as _encode_string
-from types import CodeType
 from typing import Final, Protocol, final
 
 from kvorum.base.duration import Duration, format_duration
@@ -139,7 +138,7 @@ class _Sink:
         self.format = form
         self.clock = clock
         self.sampler = Sampler() if sample else None
-        self.callers: dict[tuple[CodeType, int], str] = {}
+        self.callers: dict[tuple[str, int], str] = {}
         self.second = -1
         self.stamp = ""
         self.zone = "Z"
@@ -156,14 +155,14 @@ class _Sink:
             self.second = second
         return f"{self.stamp}.{milliseconds:03d}{self.zone}"
 
-    def caller(self, code: CodeType, line: int) -> str:
+    def caller(self, file: str, line: int) -> str:
         """Return ``folder/file.py:line`` of the code that logs. The text is cached."""
-        found = self.callers.get((code, line))
+        found = self.callers.get((file, line))
         if found is None:
             if len(self.callers) >= LOG_CALLERS_REMEMBERED:
                 self.callers.clear()
-            found = f"{'/'.join(code.co_filename.rsplit('/', 2)[-2:])}:{line}"
-            self.callers[code, line] = found
+            found = f"{'/'.join(file.rsplit('/', 2)[-2:])}:{line}"
+            self.callers[file, line] = found
         return found
 
 
@@ -282,7 +281,7 @@ class Logger:
             return
         if not caller:
             frame = sys._getframe(2)
-            caller = sink.caller(frame.f_code, frame.f_lineno)
+            caller = sink.caller(frame.f_code.co_filename, frame.f_lineno)
         try:
             self._write_line(level, now, caller, message, _named_fields(mapping, fields))
         except Exception:  # a line that cannot be formatted must not fail the operation that logs it
