@@ -328,7 +328,7 @@ class MemberConnection(asyncio.Protocol):
         """End all calls."""
         self._transport = None
         self._closed.set()
-        if getattr(exc, "reason", None) == "TLSV13_ALERT_CERTIFICATE_REQUIRED":
+        if str(getattr(exc, "reason", "")).endswith("_ALERT_CERTIFICATE_REQUIRED"):
             self._refuse(TlsRequiredError("the member needs a client certificate"))
         self._end(f"the connection was lost: {exc}" if exc else "the member has closed the connection")
 

@@ -87,7 +87,7 @@ def explain(error: BaseException, *, server_side: bool, hello: ClientHello | Non
         return _connection_error(error)
     reason = getattr(error, "reason", None) or ""
     before, alert, name = reason.partition("_ALERT_")
-    if alert and before.startswith(("SSLV3", "TLSV1")):
+    if alert and before.startswith(("SSL", "TLS")):  # OpenSSL 4 says TLS where earlier releases say SSLV3
         return f"remote error: tls: {_ALERTS.get(name, name.lower().replace('_', ' '))}"
     if reason in ("UNSUPPORTED_PROTOCOL", "VERSION_TOO_LOW") and hello is not None:
         offered = " ".join(f"{version:x}" for version in hello.versions)
