@@ -305,6 +305,13 @@ def _call_error(error: EtcdError) -> CallError:
     return CallError(error.code, error.message)
 
 
+def tls_of(settings: Settings) -> Tls | None:
+    """Return the settings for a member's HTTP endpoints, or None without flags for TLS."""
+    verify = not settings.insecure_skip_tls_verify
+    tls = Tls(settings.cacert, settings.cert, settings.key, settings.server_name, verify)
+    return tls if settings.wants_tls else None
+
+
 def _tls_context(settings: Settings, addresses: tuple[Address, ...]) -> Any:
     """Return the context for connections with TLS, or None if no endpoint uses it. Raises CtlError."""
     if not settings.wants_tls and not settings.insecure_skip_tls_verify:

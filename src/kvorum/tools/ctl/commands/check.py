@@ -17,13 +17,13 @@ from typing import Final
 
 from kvorum.base.golang import quote
 from kvorum.base.key_range import prefix_end
-from kvorum.client.security import Tls, context_for
 from kvorum.config.flags import BOOL, STRING, Flag
-from kvorum.net import forward_proxy
+from kvorum.diagnosis import metric_lines
+from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_FEATURE, EXIT_ERROR, EXIT_INVALID_INPUT, CtlError
 from kvorum.tools.cli.terminal import ProgressLine, coloured
-from kvorum.tools.ctl.client import address_of
+from kvorum.tools.ctl.client import tls_of
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
@@ -49,7 +49,7 @@ _NAMES: Final = {"small": "s", "medium": "m", "large": "l", "xLarge": "xl"}
 PERF_SECONDS = 60
 _SLOWEST_SECONDS: Final = 0.5
 _DEVIATION_SECONDS: Final = 0.1
-_MEMORY: Final = b"process_resident_memory_bytes"
+_MEMORY: Final = "process_resident_memory_bytes"
 
 
 def perf_options() -> list[Flag]:
@@ -220,32 +220,14 @@ def _print_problems(session: Session, problems: Counter[str]) -> None:
 
 def _memory(session: Session, when: str) -> float:
     """Return the resident memory of the first endpoint's process, from its metrics. Raises CtlError."""
-    from http.client import HTTPConnection, HTTPException, HTTPSConnection
-
     settings = session.settings
-    scheme, address = address_of(settings.endpoints[0])
-    connection = HTTPConnection(address, timeout=settings.command_timeout.seconds)
     try:
-        if scheme == "https" or (not scheme and settings.wants_tls):
-            verify = not settings.insecure_skip_tls_verify
-            context = context_for(
-                Tls(settings.cacert, settings.cert, settings.key, verify=verify), "http/1.1"
-            )
-            connection = HTTPSConnection(address, timeout=connection.timeout, context=context)
-        if proxy := forward_proxy.proxy_for(*(server := (connection.host, connection.port))):
-            connection.host, connection.port = proxy.host, proxy.port
-            connection.set_tunnel(
-                *server, {"Proxy-Authorization": proxy.authorization} if proxy.authorization else {}
-            )
-        connection.request("GET", "/metrics")
-        for line in connection.getresponse().read().splitlines():
-            if line.startswith(_MEMORY):
-                return float(line.split()[1])
-        problem = f"could not find: {_MEMORY.decode()}"
-    except (OSError, HTTPException) as error:
+        metrics = session.client.run(metric_lines.read(settings.endpoints[0], tls_of(settings)))
+        if memory := metrics.total(_MEMORY):
+            return memory
+        problem = f"could not find: {_MEMORY}"
+    except NoResponseError as error:
         problem = f"fetch error: {error}"
-    finally:
-        connection.close()
     session.printer.line(problem)
-    session.printer.line(f"FAIL: Could not read {_MEMORY.decode()} {when} the put operations.")
+    session.printer.line(f"FAIL: Could not read {_MEMORY} {when} the put operations.")
     raise CtlError(EXIT_ERROR)

@@ -14,13 +14,13 @@ from typing import BinaryIO, Final
 
 from kvorum.base.duration import Duration
 from kvorum.base.golang import human_bytes
-from kvorum.client import Tls
 from kvorum.config.flags import BOOL, Flag
 from kvorum.errors import INVALID_ARGUMENT, PERMISSION_DENIED, UNAUTHENTICATED
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.file_sync import sync_file, sync_name
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
+from kvorum.tools.ctl.client import tls_of
 from kvorum.tools.ctl.commands.endpoints import cluster_endpoints
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
@@ -173,11 +173,7 @@ def _serves_v2_keys(session: Session) -> bool:
     with suppress(CallError):  # a member that needs a rescue may not respond
         if count_v2_keys(client):
             return True
-    tls = None
-    if settings.wants_tls or settings.insecure_skip_tls_verify:
-        verify = not settings.insecure_skip_tls_verify
-        tls = Tls(settings.cacert, settings.cert, settings.key, settings.server_name, verify)
-    seconds = settings.command_timeout.seconds
+    tls, seconds = tls_of(settings), settings.command_timeout.seconds
     with suppress(member_http.NoResponseError):  # the port serves only gRPC
         for path, sign in (("/v2/keys", b'"nodes"'), ("/v2/auth/enable", b'"enabled":true')):
             answer = client.run(member_http.request(client.addresses[0], tls, "GET", path, seconds))
