@@ -12,7 +12,7 @@ SOURCE := pyproject.toml scripts/package/build_hook.py scripts/package/metadata_
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help run demo install deb wheels artifacts \
-	dev peers check docs reference proto lock screenshot clean \
+	dev peers check docs proto lock screenshot clean \
 	test test-long test-release test-platforms search test-recorded test-upgrades test-browser-slow \
 	coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
 	test-arm64 test-artifacts test-deb test-debian test-machines test-newest test-pythons test-sanitized test-stress \
@@ -101,10 +101,6 @@ dist/sphinx: requirements/docs.lock | $(VENV)/.run
 
 docs: dist/sphinx $(VENV)/.run $(VENV)/.dev ## build the manual as a site, with search and the Python reference: dist/site/index.html
 	PYTHONPATH=$(CURDIR)/dist/sphinx $(BIN)/python scripts/pages/build_site.py
-
-reference: docs ## the same site in dist/reference, where the Python reference is docs/python/index.html
-	rm -rf dist/reference
-	cp -r dist/site dist/reference
 
 proto: $(VENV)/.run $(VENV)/.dev ## regenerate src/kvorum/proto/*_pb2.py
 	$(BIN)/python scripts/protoc.py

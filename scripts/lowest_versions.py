@@ -6,7 +6,7 @@ from pathlib import Path
 
 PROJECT = tomllib.loads((Path(__file__).parents[1] / "pyproject.toml").read_text())["project"]
 
-for requirement in [*PROJECT["dependencies"], *PROJECT["optional-dependencies"]["full"]]:
+for requirement in PROJECT["dependencies"]:
     lowest = re.match(r"([\w-]+)>=([\w.]+)", requirement)
     assert lowest, f"{requirement} has no lower bound"
     print("==".join(lowest.groups()))

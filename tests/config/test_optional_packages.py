@@ -57,4 +57,3 @@ def test_a_plain_install_has_all_that_the_source_and_the_examples_import():
     # Only tracing, S3, the archive's encryption, the hooks for pytest and PyInstaller, and mypyc need more.
     extras = {"opentelemetry", "obstore", "pyrage", "PyInstaller"}
     assert others == {"kvorum", *extras, "pytest", "pytest_asyncio", "mypy_extensions"}
-    assert project["optional-dependencies"]["full"] == []

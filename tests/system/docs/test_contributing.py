@@ -73,8 +73,7 @@ def test_the_sample_test_is_shown_whole() -> None:
 
 def test_the_table_of_dependencies_is_complete() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    required = [*project["dependencies"], *project["optional-dependencies"]["full"]]
-    needed = [re.split(r"[><=;\[ ]", requirement)[0] for requirement in required]
+    needed = [re.split(r"[><=;\[ ]", requirement)[0] for requirement in project["dependencies"]]
     assert [name for name, _ in rows("dependencies")] == needed
 
 
