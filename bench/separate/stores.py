@@ -20,7 +20,7 @@ from bench.harness.model import FULL, Bench
 from bench.harness.parts import large
 from bench.harness.servers import COMPILED, FOLDERS, Server, kvorum
 from kvorum.storage.mvcc import keyvalue
-from kvorum.storage.mvcc.backend import KEY_TABLE
+from kvorum.storage.mvcc.checksum import KEY_TABLE
 from kvorum.storage.mvcc.revision import pack_revision
 from kvorum.storage.snapshot.import_bbolt import write_database
 from kvorum.tools.utl.backup import Restore

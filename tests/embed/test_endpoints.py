@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from kvorum.embed import Cluster, LoopMember, Member
-from kvorum.embed.member import START_SECONDS
+from kvorum.embed.options import START_SECONDS
 from tests.support.ports import free_port
 from tests.support.waiting import NEVER_SECONDS, wait_until
 

@@ -17,7 +17,7 @@ from kvorum import errors
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.membership import Cluster
-from kvorum.cluster.peer.headers import PROTOBUF_CONTENT as PROTOBUF_CONTENT
+from kvorum.cluster.peer.headers import PROTOBUF_CONTENT
 from kvorum.errors import EtcdError
 from kvorum.net.http1.client_connection import Headers, NotSentError
 from kvorum.runtime.timers import Timers, pause

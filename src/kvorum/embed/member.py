@@ -21,7 +21,6 @@ from kvorum.embed.contexts import Started, uninterrupted
 from kvorum.embed.failures import Failures, MemberDiedError, OnFailure, died
 from kvorum.embed.flags import TEMPORARY, FlagValue, check_client_urls, hidden_flags, merge_flags
 from kvorum.embed.options import NO_PEERS, USUAL_TIMEOUT, Options
-from kvorum.embed.options import START_SECONDS as START_SECONDS
 from kvorum.embed.peers import Peers, hidden_peers
 from kvorum.embed.ports import MemberPorts, is_in_use
 from kvorum.member.process.fork_client import (

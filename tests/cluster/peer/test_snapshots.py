@@ -10,8 +10,8 @@ from typing import Final
 import pytest
 
 from kvorum.base import limits
+from kvorum.base.golang import human_bytes
 from kvorum.cluster.peer.codec import frame, frame_parts
-from kvorum.cluster.peer.snapshots import human_bytes
 from kvorum.raft.types import MSG_SNAP, MSG_VOTE, ConfState, Message, Snapshot, SnapshotMetadata
 from tests.cluster.peer.fake_member import FakeMember, Pieces
 from tests.cluster.peer.test_transport import A, B, Run, pair, run, vote

@@ -9,7 +9,8 @@ import pytest
 
 from kvorum.base.limits import MAX_COMMIT_BYTES
 from kvorum.runtime import failpoint
-from kvorum.storage.mvcc.backend import KEY_TABLE, Backend, SnapshotExpiredError
+from kvorum.storage.mvcc.backend import Backend, SnapshotExpiredError
+from kvorum.storage.mvcc.checksum import KEY_TABLE
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import BulkWriter
 from kvorum.storage.mvcc.store import Store

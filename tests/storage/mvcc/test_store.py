@@ -7,8 +7,8 @@ import pytest
 
 from kvorum.storage.mvcc.keyvalue import parse
 from kvorum.storage.mvcc.maintenance.hash import HashJob
-from kvorum.storage.mvcc.scan import STEP_BYTES
-from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
+from kvorum.storage.mvcc.scan import STEP_BYTES, CompactedError, FutureRevisionError
+from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.tables import NODE_TABLE
 
 

@@ -14,8 +14,9 @@ from kvorum.storage.mvcc.index import create_revision_in, version_in
 from kvorum.storage.mvcc.keyvalue import is_delete, key_of
 from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.revision import main_of
-from kvorum.storage.mvcc.scan import Scan
-from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, RangeResult, Store
+from kvorum.storage.mvcc.scan import CompactedError, FutureRevisionError, Scan
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.mvcc.view import RangeResult
 from tests.storage.mvcc.model import Model
 from tests.support.examples import examples
 

@@ -7,7 +7,7 @@ from typing import Final
 import pytest
 
 from kvorum.base.limits import COMMIT_PART_BYTES
-from kvorum.storage.mvcc.backend import KEY_TABLE, META_TABLE
+from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.store import Store

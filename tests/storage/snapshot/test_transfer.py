@@ -31,8 +31,8 @@ from kvorum.server.snapshots.transfer import (
 )
 from kvorum.state.lease import codec
 from kvorum.state.lease.lessor import Lessor
-from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.errors import BackendError
+from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.revision import pack_revision
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.unfinished import UNFINISHED_REVISION

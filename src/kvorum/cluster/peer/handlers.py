@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol, final
 from kvorum import ETCD_VERSION
 from kvorum.base import limits
 from kvorum.base.duration import Duration
+from kvorum.base.golang import human_bytes
 from kvorum.cluster.peer import headers
 from kvorum.cluster.peer.codec import StreamError
 from kvorum.cluster.peer.gate import PeerGate
@@ -22,7 +23,7 @@ from kvorum.cluster.peer.metrics import PeerMetrics
 from kvorum.cluster.peer.peer import LOCAL_TYPES, MESSAGE_PATH, MSGAPP_PATH, Peer, refusal
 from kvorum.cluster.peer.pipeline import RAFT_PATH
 from kvorum.cluster.peer.probing import PROBING_PATH, health
-from kvorum.cluster.peer.snapshots import DIRECT_PATH, SNAPSHOT_PATH, human_bytes
+from kvorum.cluster.peer.snapshots import DIRECT_PATH, SNAPSHOT_PATH
 from kvorum.cluster.peer.writer import OutgoingStream
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response

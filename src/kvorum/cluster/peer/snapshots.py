@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Final, final
 
 from kvorum.base import limits
-from kvorum.base.golang import human_bytes as human_bytes
+from kvorum.base.golang import human_bytes
 from kvorum.base.urls import Url
 from kvorum.cluster.peer.codec import frame_parts
 from kvorum.cluster.peer.interfaces import SnapshotToSend

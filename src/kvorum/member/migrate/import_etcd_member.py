@@ -42,9 +42,9 @@ from kvorum.member.migrate.old_layout import upgrade_layout
 from kvorum.raft.types import Snapshot
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
-from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import BulkWriter
+from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.bbolt_format import BboltError

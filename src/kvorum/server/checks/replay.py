@@ -28,7 +28,7 @@ from kvorum.state.apply.v2 import V2Applier
 from kvorum.state.auth.store import AuthStore
 from kvorum.state.auth.tokens import SimpleTokens
 from kvorum.state.lease.lessor import Lessor
-from kvorum.storage.mvcc.backend import KEY_TABLE, META_TABLE
+from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.v2.tables import NODE_TABLE, StoredTree

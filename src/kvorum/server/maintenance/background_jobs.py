@@ -26,8 +26,9 @@ from kvorum.server.options import NodeOptions
 from kvorum.server.reads.long_reads import LongReads
 from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
-from kvorum.storage.mvcc.maintenance.hash import HashKvResult as HashKvResult
-from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
+from kvorum.storage.mvcc.maintenance.hash import HashKvResult
+from kvorum.storage.mvcc.scan import CompactedError, FutureRevisionError
+from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_FOR_COMPACTION
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Histogram, histogram

@@ -16,7 +16,8 @@ from kvorum.server.reads.linearizable import HealthCheck, LinearizableReads, Rea
 from kvorum.server.reads.long_reads import LongReads
 from kvorum.server.reads.spool import Spool
 from kvorum.server.stalls import Stalls
-from kvorum.storage.mvcc.store import ReadView, Store
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.mvcc.view import ReadView
 
 
 @final

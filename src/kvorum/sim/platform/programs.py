@@ -15,8 +15,8 @@ from typing import Final
 
 from kvorum.runtime.helpers import child
 from kvorum.storage.check import scrub_files
-from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
+from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.snapshot import compact_copy, export_bbolt, export_records, import_bbolt, import_records
 
 

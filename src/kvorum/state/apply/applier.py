@@ -52,8 +52,8 @@ from kvorum.state.lease.lessor import Lessor
 from kvorum.storage.mvcc.backend import ReadError
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.keyvalue import key_of, lease_of
-from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS
-from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
+from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS, CompactedError, FutureRevisionError
+from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.write import WriteTxn
 from kvorum.storage.v2.event import V2Event
 from kvorum.telemetry.logging import Logger

@@ -23,12 +23,11 @@ from kvorum.storage.mvcc.keyvalue import key_of as key_of
 from kvorum.storage.mvcc.keyvalue import mod_revision_of as mod_revision_of
 from kvorum.storage.mvcc.keyvalue import value_of, without_value
 from kvorum.storage.mvcc.revision import REVISION_BYTES, main_of
-from kvorum.storage.mvcc.scan import STEP_BYTES, Scan
+from kvorum.storage.mvcc.scan import STEP_BYTES, CompactedError, FutureRevisionError, Scan
 from kvorum.storage.mvcc.scan import STEP_KEYS as STEP_KEYS
 from kvorum.storage.mvcc.scan import StoreReplacedError as StoreReplacedError
 from kvorum.storage.mvcc.sorting import MOST_TOP_ITEMS, TopItems
 from kvorum.storage.mvcc.sorting import Sorter as Sorter
-from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError
 from kvorum.storage.mvcc.view import ReadView, fits_one_step
 from kvorum.storage.mvcc.write import WriteTxn
 

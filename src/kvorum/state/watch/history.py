@@ -4,8 +4,9 @@ from collections.abc import Iterator, Sequence
 from typing import Protocol
 
 from kvorum.base.limits import WATCH_CATCH_UP_BYTES
+from kvorum.proto.wire import varint
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
-from kvorum.storage.mvcc.keyvalue import key_of, varint
+from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.revision import main_of, pack_revision
 from kvorum.storage.mvcc.scan import CompactedError
 

@@ -12,8 +12,7 @@ import re
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from kvorum.proto.wire import SHORT, SHORT_VARINTS, int64, read_varint
-from kvorum.proto.wire import varint as varint
+from kvorum.proto.wire import SHORT, SHORT_VARINTS, int64, read_varint, varint
 from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES
 
 _KEY: Final = 0x0A

@@ -45,13 +45,12 @@ from kvorum.storage.mvcc.backend import (
     CONF_STATE,
     CONSISTENT_INDEX,
     FINISHED_COMPACT,
-    KEY_TABLE,
-    META_TABLE,
     SCHEDULED_COMPACT,
     TERM,
     Backend,
     Table,
 )
+from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.index import KeyIndex
 from kvorum.storage.mvcc.keyvalue import key_of
@@ -60,14 +59,10 @@ from kvorum.storage.mvcc.maintenance.hash import HashJob, HashKvJob, HashKvResul
 from kvorum.storage.mvcc.maintenance.install import PreparedStore, put_in_place
 from kvorum.storage.mvcc.revision import etcd_key, from_etcd_key, main_of, pack_revision, revision
 from kvorum.storage.mvcc.revision_list import RevisionList
-from kvorum.storage.mvcc.scan import CompactedError as CompactedError
-from kvorum.storage.mvcc.scan import FutureRevisionError as FutureRevisionError
+from kvorum.storage.mvcc.scan import CompactedError, FutureRevisionError
 from kvorum.storage.mvcc.sync_record import Sync
 from kvorum.storage.mvcc.unfinished import UNFINISHED_REVISION, remove_unfinished
-from kvorum.storage.mvcc.view import RangeOptions
-from kvorum.storage.mvcc.view import RangeResult as RangeResult
-from kvorum.storage.mvcc.view import ReadView as ReadView
-from kvorum.storage.mvcc.view import Statistics as Statistics
+from kvorum.storage.mvcc.view import RangeOptions, RangeResult, ReadView, Statistics
 from kvorum.storage.mvcc.write import WriteTxn
 
 _NO_COMPACTION: Final = -1

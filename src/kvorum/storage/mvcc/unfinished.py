@@ -16,7 +16,8 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from kvorum.storage.mvcc.backend import KEY_TABLE, META_TABLE, Backend
+from kvorum.storage.mvcc.backend import Backend
+from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
 
 UNFINISHED_REVISION: Final = b"unfinishedRevision"
 _REMOVED_AT_ONCE: Final = 1000

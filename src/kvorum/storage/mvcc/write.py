@@ -8,10 +8,10 @@ import lmdb
 
 from kvorum.base.keyset import count_fitting
 from kvorum.base.steps import Steps, finish
-from kvorum.proto.wire import SHORT, SHORT_VARINTS
+from kvorum.proto.wire import SHORT, SHORT_VARINTS, varint
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.index import UPDATED_BYTES, unpack_origin
-from kvorum.storage.mvcc.keyvalue import encode_around, encode_key, is_delete, key_of, lease_field, varint
+from kvorum.storage.mvcc.keyvalue import encode_around, encode_key, is_delete, key_of, lease_field
 from kvorum.storage.mvcc.revision import pack_revision
 from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS, Scan, fetch_batch
 from kvorum.storage.mvcc.view import RangeOptions, RangeResult, read_key, read_range, read_small_range

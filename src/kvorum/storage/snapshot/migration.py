@@ -15,7 +15,8 @@ from typing import Final
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import sync_path
-from kvorum.storage.mvcc.backend import META_TABLE, recover_file
+from kvorum.storage.mvcc.backend import recover_file
+from kvorum.storage.mvcc.checksum import META_TABLE
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.file_format import FORMAT_VERSION
 from kvorum.storage.mvcc.lmdb.files import BulkWriter, CommittedReader

@@ -28,10 +28,10 @@ from typing import Final
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage.damage import REMEDY, DamageError
-from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, lock_path
+from kvorum.storage.mvcc.backend import CONSISTENT_INDEX
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
-from kvorum.storage.mvcc.lmdb.library import remove_semaphores
+from kvorum.storage.mvcc.lmdb.library import lock_path, remove_semaphores
 from kvorum.storage.snapshot.schema import META
 
 TEMPORARY_PREFIX: Final = "tmp"

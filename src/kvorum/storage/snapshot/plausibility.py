@@ -7,7 +7,7 @@ from google.protobuf.message import DecodeError, Message
 from kvorum.proto.auth_pb2 import Role, User
 from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.lease_pb2 import Lease
-from kvorum.storage.mvcc.backend import KEY_TABLE
+from kvorum.storage.mvcc.checksum import KEY_TABLE
 from kvorum.storage.mvcc.keyvalue import parse
 from kvorum.storage.mvcc.revision import MAX_MAIN, REVISION_BYTES, is_tombstone, main_of
 

@@ -23,8 +23,8 @@ from kvorum.proto.auth_pb2 import Role, User
 from kvorum.proto.go_messages import parse_from_go
 from kvorum.raft.codec import decode_conf_state, encode_conf_state
 from kvorum.raft.types import ConfState
-from kvorum.storage.mvcc.backend import CONF_STATE, CONSISTENT_INDEX, KEY_TABLE, META_TABLE, TERM
-from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES
+from kvorum.storage.mvcc.backend import CONF_STATE, CONSISTENT_INDEX, TERM
+from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES, KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.keyvalue import parse
 from kvorum.storage.mvcc.revision import etcd_key, from_etcd_key, is_tombstone, main_of
 

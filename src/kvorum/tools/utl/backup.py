@@ -34,8 +34,8 @@ from kvorum.member.start.initial_cluster import JoinError, initial_members
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.runtime.system.platforms import require_64_bits
 from kvorum.storage import layout
-from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.keyvalue import key_of
+from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.revision import from_etcd_key, is_tombstone, main_of
 from kvorum.storage.mvcc.store import Store

@@ -25,7 +25,7 @@ from kvorum.runtime.system.platforms import AddressSpaceError, require_64_bits
 from kvorum.storage import layout
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError
+from kvorum.storage.mvcc.scan import CompactedError, FutureRevisionError
 from kvorum.storage.wal.errors import WalError
 from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import CONSOLE, INFO, WARN, Logger, capture_standard_logging

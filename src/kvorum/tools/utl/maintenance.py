@@ -12,8 +12,8 @@ from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.member.migrate.import_etcd_member import is_etcd_member
 from kvorum.member.migrate.member_folders import MemberFolders
 from kvorum.runtime.system.file_sync import sync_path
-from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
+from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.maintenance.hash import HashKvResult
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.ownership import hand_over

@@ -11,7 +11,8 @@ import pytest
 from kvorum.storage.mvcc.keyvalue import encode, encode_key
 from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.revision import is_tombstone, main_of, revision
-from kvorum.storage.mvcc.store import CompactedError, Store
+from kvorum.storage.mvcc.scan import CompactedError
+from kvorum.storage.mvcc.store import Store
 from tests.support.database import rewrite
 
 

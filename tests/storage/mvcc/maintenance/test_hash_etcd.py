@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV
-from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
+from kvorum.storage.mvcc.scan import CompactedError, FutureRevisionError
+from kvorum.storage.mvcc.store import Store
 from tests.support.client import Client, op_delete, op_put, refused_with
 from tests.support.process import Member
 

@@ -5,7 +5,8 @@ from contextlib import closing
 
 import pytest
 
-from kvorum.storage.mvcc.backend import KEY_TABLE, Backend
+from kvorum.storage.mvcc.backend import Backend
+from kvorum.storage.mvcc.checksum import KEY_TABLE
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from kvorum.storage.snapshot.bbolt_writer import BboltWriter
 from kvorum.tools.utl.repair.carving import Leaves

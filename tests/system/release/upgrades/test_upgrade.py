@@ -7,7 +7,7 @@ from contextlib import closing
 import lmdb
 import pytest
 
-from kvorum.storage.mvcc.backend import FORMAT_KEY, FORMAT_VERSION
+from kvorum.storage.mvcc.file_format import FORMAT_KEY, FORMAT_VERSION
 from kvorum.tools.utl.main import main
 from tests.support import process
 from tests.support.clients.load import Load

@@ -8,7 +8,7 @@ from tempfile import TemporaryDirectory
 import lmdb
 from lmdb.verify import verify
 
-from kvorum.storage.mvcc.backend import META_TABLE
+from kvorum.storage.mvcc.checksum import META_TABLE
 from kvorum.storage.mvcc.file_format import FORMAT_KEY
 from kvorum.storage.mvcc.sync_record import needs_roll_back, roll_back
 

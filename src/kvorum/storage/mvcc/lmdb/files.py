@@ -26,18 +26,16 @@ from kvorum.base.steps import finish
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage.mvcc.backend import (
     FINISHED_COMPACT,
-    KEY_TABLE,
-    META_TABLE,
     SCHEDULED_COMPACT,
     has_unsynced_commits,
-    lock_path,
     readable_file,
     recover_file,
 )
+from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError
 from kvorum.storage.mvcc.lmdb.copying import copy_tables
 from kvorum.storage.mvcc.lmdb.crash import proven_damage
-from kvorum.storage.mvcc.lmdb.library import cause_of, open_file
+from kvorum.storage.mvcc.lmdb.library import cause_of, lock_path, open_file
 from kvorum.storage.mvcc.lmdb.pages import PageFile
 from kvorum.storage.mvcc.lmdb.walk import check_in_steps, check_structure
 from kvorum.storage.mvcc.records import RecordFile, TableRecords

@@ -18,13 +18,8 @@ from dataclasses import dataclass, field
 from typing import Final, final
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
-from kvorum.storage.mvcc.backend import (
-    CONSISTENT_INDEX,
-    FINISHED_COMPACT,
-    KEY_TABLE,
-    META_TABLE,
-    SCHEDULED_COMPACT,
-)
+from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, FINISHED_COMPACT, SCHEDULED_COMPACT
+from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.keyvalue import KeyValueView, parse
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.revision import REVISION_BYTES, from_etcd_key, is_tombstone, main_of, sub_of

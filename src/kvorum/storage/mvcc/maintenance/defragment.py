@@ -20,7 +20,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, TypeAlias, final
 
 from kvorum.runtime import failpoint
-from kvorum.storage.mvcc.backend import KEY_TABLE, Backend, read_chunk
+from kvorum.storage.mvcc.backend import Backend, read_chunk
+from kvorum.storage.mvcc.checksum import KEY_TABLE
 from kvorum.storage.mvcc.maintenance.install import put_in_place
 from kvorum.storage.mvcc.scan import STEP_BYTES
 

@@ -34,15 +34,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple, final
 from crc32c import crc32c
 
 from kvorum.base.tables import V2_TABLE_PREFIX
-from kvorum.storage.mvcc.backend import (
-    CONSISTENT_INDEX,
-    KEY_TABLE,
-    META_TABLE,
-    TERM,
-    Backend,
-    SnapshotExpiredError,
-)
-from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES
+from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, TERM, Backend, SnapshotExpiredError
+from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES, KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.history_pass import HistoryPass
 from kvorum.storage.mvcc.keyvalue import key_of, key_of_stored
 from kvorum.storage.mvcc.records import LARGE_RECORD_BYTES

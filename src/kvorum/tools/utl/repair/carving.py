@@ -18,8 +18,8 @@ from itertools import product
 from pathlib import Path
 from typing import final
 
-from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, KEY_TABLE, META_TABLE
-from kvorum.storage.mvcc.checksum import checksum_in, seal, unseal
+from kvorum.storage.mvcc.backend import CONSISTENT_INDEX
+from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE, checksum_in, seal, unseal
 from kvorum.storage.mvcc.lmdb.pages import (
     META_BYTES,
     META_PAGES,

@@ -29,8 +29,8 @@ from kvorum.state import request_numbers
 from kvorum.state.apply.operations import DeleteOp, PutOp
 from kvorum.state.lease import codec
 from kvorum.storage.mvcc import keyvalue
-from kvorum.storage.mvcc.backend import CONF_STATE, CONSISTENT_INDEX, KEY_TABLE, META_TABLE, TERM
-from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES, RESIDUE, seal, start_of
+from kvorum.storage.mvcc.backend import CONF_STATE, CONSISTENT_INDEX, TERM
+from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES, KEY_TABLE, META_TABLE, RESIDUE, seal, start_of
 from kvorum.storage.mvcc.lmdb.walk import Lost
 from kvorum.storage.mvcc.revision import REVISION_BYTES, main_of
 from kvorum.storage.mvcc.store import Store

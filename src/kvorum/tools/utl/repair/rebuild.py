@@ -19,7 +19,8 @@ from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.raft.types import ENTRY_NORMAL
 from kvorum.server.clocks.revision_times import TimesFile
 from kvorum.state import request_numbers
-from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, KEY_TABLE, META_TABLE
+from kvorum.storage.mvcc.backend import CONSISTENT_INDEX
+from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.revision import MAX_MAIN, main_of
 from kvorum.storage.mvcc.store import Store
 from kvorum.tools.cli.terminal import ProgressLine

@@ -24,7 +24,8 @@ from kvorum.server.checks.replay import Replica
 from kvorum.state.auth.store import ROOT, AuthStore
 from kvorum.state.lease import codec
 from kvorum.storage.mvcc import keyvalue
-from kvorum.storage.mvcc.backend import KEY_TABLE, META_TABLE, Backend
+from kvorum.storage.mvcc.backend import Backend
+from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.revision import MAX_MAIN, REVISION_BYTES, is_tombstone, main_of
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.node import TreeNode

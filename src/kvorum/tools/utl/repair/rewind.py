@@ -20,8 +20,8 @@ from kvorum.proto.rpc_pb2 import LeaseRevokeRequest
 from kvorum.state import request_numbers as numbers
 from kvorum.state.apply.operations import PutOp
 from kvorum.state.lease import codec
-from kvorum.storage.mvcc.backend import KEY_TABLE, Backend
-from kvorum.storage.mvcc.checksum import checksum_in, seal
+from kvorum.storage.mvcc.backend import Backend
+from kvorum.storage.mvcc.checksum import KEY_TABLE, checksum_in, seal
 from kvorum.storage.mvcc.keyvalue import key_of, value_of
 from kvorum.storage.mvcc.revision import MAX_MAIN, REVISION_BYTES, after_main, is_tombstone, main_of
 from kvorum.tools.utl.repair.database import Salvaged, opened, remove_database
