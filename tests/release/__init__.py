@@ -5,4 +5,8 @@ runner.py           runs stages, and keeps each result for as long as it is vali
 search.py           takes turns among the suites that draw from a seed, until the time is up
 recorded_seeds.txt  the findings of earlier searches, which the release check repeats
 needs.py            the programs that this machine lacks, and how to install them
+
+A stage counts as reading every file, except those that ``stages.py`` lists for it. The final table has the
+result, duration and commit of each stage, and counts earlier failures with the same files. A plus sign after
+a commit means that the checkout had uncommitted changes.
 """

@@ -5,6 +5,9 @@ and hosts that reboot or change their address. After each, every member must acc
 and have what was acknowledged meanwhile. Further tests cover a cluster mixed with etcd 3.7, the gRPC proxy,
 and catching up at 3 Mbit/s. The links add no delay except that of their queues. Recovery times depend on the
 machine's load, so the simulator has the strict limits for them.
+
+On loopback, a link is instant and every failure is a reset, so these faults need namespaces. The tests need
+user namespaces, ``nft`` and ``tc``, and change no setting of the machine. ``ARGS='-k mixed'`` runs a part.
 """
 
 MARKERS = ("network",)

@@ -5,4 +5,7 @@ by zeros, junk, an older version or another block, or truncates or deletes a fil
 right, or an error that names the damage. If the member refuses to start, the trial follows the remedy in the
 message, and checks that each difference in the result is among the listed losses. The log segments have 1
 MiB, which makes a trial cheap. ``make slow`` includes 12 trials.
+
+A failed trial keeps its files and its log. ``make damage ARGS='--seed 1 --only 18'`` repeats its choices, but
+the layout of the pages also depends on timing.
 """

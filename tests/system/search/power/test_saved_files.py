@@ -1,4 +1,9 @@
-"""Every file that a command or a member's job saves survives a power cut, by the rules of ``replay.py``."""
+"""Every file that a command or a member's job saves survives a power cut, by the rules of ``replay.py``.
+
+The programs run under ``strace``, and their system calls are replayed against what POSIX promises: content is
+safe only once the file is synced, and a name only once its directory is. A file must be safe before a rename
+publishes it, and its name before the program reports it.
+"""
 
 import shutil
 import subprocess

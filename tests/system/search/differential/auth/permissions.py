@@ -2,6 +2,8 @@
 
 A request with several random parts is nearly always refused for more than one reason, so a missing check
 changes nothing. Here every user may read and write ``HOME``, and only one or two parts of a request leave it.
+
+``python -m tests.system.search.differential.auth --permissions`` runs more of these programs than CI does.
 """
 
 from collections.abc import Callable, Iterator
