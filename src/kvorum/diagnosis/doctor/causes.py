@@ -1,4 +1,8 @@
-"""Orders the findings, and puts each below the cause that explains it, so that one cause is one finding."""
+"""Orders the findings, and puts each below the cause that explains it, so that one cause is one finding.
+
+Separate histories come first, then what stops the whole cluster, and then what stops a member. Symptoms have
+no advice of their own.
+"""
 
 from collections.abc import Iterable
 from typing import Final
