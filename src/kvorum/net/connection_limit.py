@@ -5,6 +5,11 @@ to read a response. It may stay so for any time, and is closed only if descripto
 
 Other connections are *busy*, for example with a watch. If both kinds together take too much memory, the
 client that takes the most loses its newest ones. So a leak harms neither other clients nor what ran before.
+
+The connection that has been quiet for longest is closed first. To protect working clients from a flood, those
+that have never sent a request go before the others, if there are many. etcd has timeouts only before the
+first request: five minutes for HTTP/1.1 headers, and for the first bytes of HTTP/2 10 s with TLS, or 120 s
+with ``--listen-client-http-urls``.
 """
 
 import asyncio

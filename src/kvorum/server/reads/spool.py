@@ -30,6 +30,10 @@ the responses of reads, beginning with the one that has been idle for longest, i
   because a full disk would stop the member.
 - The responses that stay in memory instead of the file, together with the pool ``responses``, exceed the
   limit of that pool. This ends only those that are in memory because of the disk.
+
+The spool serves ranges, RangeStream, transactions, ``prev_kv`` and the listings of leases, over gRPC, JSON
+and WebSocket. A single key, a range of up to 64 keys and about a megabyte, and the current chunk of a
+RangeStream are always sent from memory.
 """
 
 import errno
