@@ -304,9 +304,9 @@ sim-seeds: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with fault
 	$(BIN)/python -m kvorum.sim --paired $(call seeds,100) --processes 2
 
 sim-model: $(VENV)/.run $(VENV)/.dev ## the model checker, with up to three events
-	for events in 1 2 3; do $(BIN)/python -m kvorum.sim.repair_model --events $$events || exit; done
-	$(BIN)/python -m kvorum.sim.repair_model --defaults --events 1
-	$(BIN)/python -m kvorum.sim.repair_model --defaults --events 2 --reduced --no-groups --no-idle --no-links --no-compaction
+	for events in 1 2 3; do $(BIN)/python -m tests.sim.repair_model --events $$events || exit; done
+	$(BIN)/python -m tests.sim.repair_model --defaults --events 1
+	$(BIN)/python -m tests.sim.repair_model --defaults --events 2 --reduced --no-groups --no-idle --no-links --no-compaction
 
 differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd and Kvorum, and compare the responses; PROGRAMS=20 is a short run
 	$(BIN)/python -m tests.system.search.differential $(subst ..,-,$(call seeds,$(or $(PROGRAMS),400)))

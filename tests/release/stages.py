@@ -105,5 +105,5 @@ TURNS = (
     Turn("permissions", _PERMISSIONS, _PEERS, seeds=40),
     Turn("sim-paired", f"{_SIM} --paired", seeds=8),
     Turn("sim-slow-links", f"{_SIM} --set link_bytes_per_second=125000", seeds=4),
-    Turn("model-checker", ".venv/bin/python -m kvorum.sim.repair_model --events 2"),
+    Turn("model-checker", ".venv/bin/python -m tests.sim.repair_model --events 2"),
 )

@@ -6,12 +6,12 @@ import sys
 import pytest
 
 from kvorum.member.integrity.states import DataState
-from kvorum.sim.repair_model import events, logs, members, observing
-from kvorum.sim.repair_model.__main__ import main
-from kvorum.sim.repair_model.bounds import SearchBound, usual_bound
-from kvorum.sim.repair_model.bugs import BUGS, planted
-from kvorum.sim.repair_model.logs import Item
-from kvorum.sim.repair_model.search import ModelSearch, trapped
+from tests.sim.repair_model import events, logs, members, observing
+from tests.sim.repair_model.__main__ import main
+from tests.sim.repair_model.bounds import SearchBound, usual_bound
+from tests.sim.repair_model.bugs import BUGS, planted
+from tests.sim.repair_model.logs import Item
+from tests.sim.repair_model.search import ModelSearch, trapped
 
 
 def searched(bound: SearchBound) -> ModelSearch:
@@ -24,7 +24,7 @@ def searched(bound: SearchBound) -> ModelSearch:
 
 def run(arguments: str) -> None:
     """Search in another process, which returns its memory. ``-rP`` shows the number of states."""
-    command = [sys.executable, "-m", "kvorum.sim.repair_model", *arguments.split()]
+    command = [sys.executable, "-m", "tests.sim.repair_model", *arguments.split()]
     assert subprocess.call(command) == 0
 
 

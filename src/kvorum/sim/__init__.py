@@ -14,7 +14,6 @@ links fail. The same seed always gives the same trace. With ``--repair``, the me
 | ``checkers/`` | Raft's safety, linearizability, and a model of etcd |
 | ``bugs/`` | deliberate bugs that the checkers must find |
 | ``operator/`` | ``--operator`` and ``--paired``: moves, clones, restores and forced starts |
-| ``repair_model/`` | a model checker for self-repair, which needs no seed |
 
 The simulator may import every core and ``server``; the product does not import it. It has no sockets and no
 HTTP/2: ``tests/system/cluster`` runs those with real processes. Production code has no flag for the

@@ -5,7 +5,7 @@ member refuses whatever its own files, or a peer that responds, show to be unsaf
 causes, which ``server/integrity.py`` turns into permissions. The flags of ``self_repair/`` decide nothing but
 whether a member that needs a new ID asks for it, or waits for an operator.
 
-The decisions are pure functions, which ``sim/repair_model/`` explores in a bounded model.
+The decisions are pure functions, which ``tests/sim/repair_model/`` explores in a bounded model.
 Begin with ``planner.py``.
 
 | pure module | contents |

@@ -5,7 +5,7 @@ from typing import Any, Literal, NamedTuple, TypeAlias
 
 from kvorum.member.integrity.states import WITH_RAFT, DataState
 from kvorum.member.integrity.status import FileState, Promise
-from kvorum.sim.repair_model.logs import NO_LOG, ModelLog
+from tests.sim.repair_model.logs import NO_LOG, ModelLog
 
 Writes: TypeAlias = frozenset[tuple[int, ...]]
 

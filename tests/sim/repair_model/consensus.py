@@ -6,9 +6,9 @@ from itertools import count
 from typing import Literal
 
 from kvorum.cluster.conf_changes import Change
-from kvorum.sim.repair_model import judge, observing
-from kvorum.sim.repair_model.logs import NO_LOG, Item, ModelLog, replicated
-from kvorum.sim.repair_model.world import ModelHost, ModelWorld, Move
+from tests.sim.repair_model import judge, observing
+from tests.sim.repair_model.logs import NO_LOG, Item, ModelLog, replicated
+from tests.sim.repair_model.world import ModelHost, ModelWorld, Move
 
 
 def connected(world: ModelWorld, host: ModelHost) -> list[ModelHost]:

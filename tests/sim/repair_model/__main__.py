@@ -1,4 +1,4 @@
-"""The command line: ``python -m kvorum.sim.repair_model --events N [--bug NAME]``."""
+"""The command line: ``python -m tests.sim.repair_model --events N [--bug NAME]``."""
 
 # ruff: noqa: T201
 
@@ -10,9 +10,9 @@ from contextlib import nullcontext
 from typing import Final
 
 from kvorum.runtime import garbage
-from kvorum.sim.repair_model.bounds import usual_bound
-from kvorum.sim.repair_model.bugs import BUGS, planted
-from kvorum.sim.repair_model.search import ModelSearch
+from tests.sim.repair_model.bounds import usual_bound
+from tests.sim.repair_model.bugs import BUGS, planted
+from tests.sim.repair_model.search import ModelSearch
 
 _SWITCHES: Final = (
     ("--defaults", "with_defaults", "give no member a flag of self-repair (default: no)"),
@@ -29,7 +29,7 @@ _SWITCHES: Final = (
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser("python -m kvorum.sim.repair_model", description="Check the planner.")
+    parser = argparse.ArgumentParser("python -m tests.sim.repair_model", description="Check the planner.")
     parser.add_argument("--events", type=int, default=2, metavar="N", help="the most events (default: 2)")
     parser.add_argument(
         "--bug", choices=BUGS, help="plant a bug, and use only the kinds of event that show it"

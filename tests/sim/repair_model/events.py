@@ -8,11 +8,11 @@ from typing import Final, Literal, TypeAlias
 from kvorum.cluster import conf_changes
 from kvorum.member.integrity.states import DataState
 from kvorum.member.integrity.status import FileState
-from kvorum.sim.repair_model import consensus, logs, members
-from kvorum.sim.repair_model.bounds import SearchBound
-from kvorum.sim.repair_model.consensus import settled
-from kvorum.sim.repair_model.logs import NAMES
-from kvorum.sim.repair_model.world import ManualStep, ModelDisk, ModelHost, ModelWorld, Move
+from tests.sim.repair_model import consensus, logs, members
+from tests.sim.repair_model.bounds import SearchBound
+from tests.sim.repair_model.consensus import settled
+from tests.sim.repair_model.logs import NAMES
+from tests.sim.repair_model.world import ManualStep, ModelDisk, ModelHost, ModelWorld, Move
 
 MISTAKES: Final = ("address:", "drill:", "mount:", "reuse:", "test cluster:")
 """The kinds of event that ``--no-mistakes`` leaves out."""

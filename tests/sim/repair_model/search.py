@@ -7,9 +7,9 @@ from heapq import heappop, heappush
 from sys import intern
 from typing import Final, NamedTuple, final
 
-from kvorum.sim.repair_model import consensus, events, judge, members, operating
-from kvorum.sim.repair_model.bounds import SearchBound
-from kvorum.sim.repair_model.world import BrokenRuleError, ModelWorld, Move
+from tests.sim.repair_model import consensus, events, judge, members, operating
+from tests.sim.repair_model.bounds import SearchBound
+from tests.sim.repair_model.world import BrokenRuleError, ModelWorld, Move
 
 
 class Counterexample(NamedTuple):

@@ -23,9 +23,9 @@ from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity.advice import Remedy, RemedyKind
 from kvorum.member.integrity.states import DataState, Exit, StayOut, Wait
 from kvorum.member.integrity.status import FileState
-from kvorum.sim.repair_model import consensus, events, judge, members, observing
-from kvorum.sim.repair_model.logs import URLS
-from kvorum.sim.repair_model.world import ManualStep, ModelHost, ModelWorld, Move
+from tests.sim.repair_model import consensus, events, judge, members, observing
+from tests.sim.repair_model.logs import URLS
+from tests.sim.repair_model.world import ManualStep, ModelHost, ModelWorld, Move
 
 
 def manual_steps(world: ModelWorld, *, is_in_order: bool) -> Iterator[Move]:

@@ -15,10 +15,10 @@ from kvorum.member.integrity.states import Action, DataState, Decision
 from kvorum.member.integrity.status import FileState, JoinRequest, PeerStatus
 from kvorum.member.self_repair import admission_planner
 from kvorum.member.self_repair.admission_planner import JoinRefusedError, LeaderView, UnverifiedError
-from kvorum.sim.repair_model import consensus, judge, logs, observing
-from kvorum.sim.repair_model.bounds import SearchBound
-from kvorum.sim.repair_model.logs import URLS, ModelLog
-from kvorum.sim.repair_model.world import DelayedCheck, ModelDisk, ModelHost, ModelWorld, Move
+from tests.sim.repair_model import consensus, judge, logs, observing
+from tests.sim.repair_model.bounds import SearchBound
+from tests.sim.repair_model.logs import URLS, ModelLog
+from tests.sim.repair_model.world import DelayedCheck, ModelDisk, ModelHost, ModelWorld, Move
 
 AFTER_READING: Final = {
     FileState.BLANK: DataState.EMPTY,

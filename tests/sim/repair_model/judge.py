@@ -79,8 +79,8 @@ from kvorum.member.integrity.states import (
     Wait,
 )
 from kvorum.member.integrity.status import FileState, JoinRequest
-from kvorum.sim.repair_model.logs import NAMES, NO_LOG, URLS, ModelLog
-from kvorum.sim.repair_model.world import BrokenRuleError, ModelDisk, ModelHost, ModelWorld, Writes
+from tests.sim.repair_model.logs import NAMES, NO_LOG, URLS, ModelLog
+from tests.sim.repair_model.world import BrokenRuleError, ModelDisk, ModelHost, ModelWorld, Writes
 
 _MAX_ENTRIES: Final = 80
 """No repair needs so many. Endless elections or repairs are no cycle of states, because the log grows."""

@@ -12,9 +12,9 @@ from kvorum.member.integrity import comparison, plan_empty, planner, states
 from kvorum.member.integrity.history import FIRST_TERM
 from kvorum.member.integrity.states import DataState, Decision, Observation
 from kvorum.member.integrity.status import FileState, PeerStatus, Promise, is_permanent_learner
-from kvorum.sim.repair_model.judge import removers
-from kvorum.sim.repair_model.logs import NAMES, URLS
-from kvorum.sim.repair_model.world import DelayedCheck, ModelHost, ModelWorld
+from tests.sim.repair_model.judge import removers
+from tests.sim.repair_model.logs import NAMES, URLS
+from tests.sim.repair_model.world import DelayedCheck, ModelHost, ModelWorld
 
 _CACHED: Final = 200_000
 _wants_vote: Final = cache(is_self_chosen)

@@ -32,8 +32,8 @@ from kvorum.member.integrity.states import (
 )
 from kvorum.member.integrity.status import FileState, PeerStatus
 from kvorum.member.self_repair import admission_planner
-from kvorum.sim.repair_model import events, observing
-from kvorum.sim.repair_model.bounds import SearchBound
+from tests.sim.repair_model import events, observing
+from tests.sim.repair_model.bounds import SearchBound
 
 
 class PlantedBug(NamedTuple):

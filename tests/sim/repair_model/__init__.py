@@ -1,4 +1,4 @@
-"""An explicit-state model checker for the planner: ``python -m kvorum.sim.repair_model --events N``.
+"""An explicit-state model checker for the planner: ``python -m tests.sim.repair_model --events N``.
 
 It visits the states of a small cluster that a bounded number of events leads to, and calls the real planner
 in each of them. It imitates the shell, so only the simulator checks that. ``docs/design/model-checker.md``
