@@ -300,8 +300,8 @@ sim-seeds: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with fault
 	$(BIN)/python -m kvorum.sim $(call seeds,10) --set link_bytes_per_second=125000 --processes 2
 	$(BIN)/python -m kvorum.sim --repair $(call seeds,200) --processes 2
 	$(BIN)/python -m kvorum.sim --defaults $(call seeds,200) --processes 2
-	$(BIN)/python -m kvorum.sim --operator $(call seeds,100) --processes 2
-	$(BIN)/python -m kvorum.sim --paired $(call seeds,100) --processes 2
+	$(BIN)/python -m tests.sim.operator $(call seeds,100) --processes 2
+	$(BIN)/python -m tests.sim.operator --paired $(call seeds,100) --processes 2
 
 sim-model: $(VENV)/.run $(VENV)/.dev ## the model checker, with up to three events
 	for events in 1 2 3; do $(BIN)/python -m tests.sim.repair_model --events $$events || exit; done

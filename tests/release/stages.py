@@ -92,6 +92,7 @@ LONG_RUNS = (
 """The part of the search that cannot be cut into turns. Each runs to its end, when ``--only`` names it."""
 
 _SIM = ".venv/bin/python -m kvorum.sim --processes 2 --seeds {seed}..{last}"
+_OPERATOR = ".venv/bin/python -m tests.sim.operator --processes 2 --seeds {seed}..{last}"
 _PERMISSIONS = ".venv/bin/python -m tests.system.search.differential.auth --permissions --seeds {seed}-{last}"
 
 TURNS = (
@@ -100,10 +101,10 @@ TURNS = (
     Turn("damage", "make damage SEED={seed} ARGS='--trials 40'"),
     Turn("sim-repair", f"{_SIM} --repair", seeds=16),
     Turn("soak", "make soak SEED={seed} ARGS='--minutes 3'", _PEERS),
-    Turn("sim-operator", f"{_SIM} --operator", seeds=12),
+    Turn("sim-operator", _OPERATOR, seeds=12),
     Turn("power-cuts", "make power-cuts SEED={seed} ARGS='--minutes 2'", _DISKS),
     Turn("permissions", _PERMISSIONS, _PEERS, seeds=40),
-    Turn("sim-paired", f"{_SIM} --paired", seeds=8),
+    Turn("sim-paired", f"{_OPERATOR} --paired", seeds=8),
     Turn("sim-slow-links", f"{_SIM} --set link_bytes_per_second=125000", seeds=4),
     Turn("model-checker", ".venv/bin/python -m tests.sim.repair_model --events 2"),
 )

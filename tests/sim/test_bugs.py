@@ -2,11 +2,14 @@
 
 import pytest
 
-from kvorum.sim.bugs.injected_bugs import BUGS, run_with
+from kvorum.sim.cli import STORMS
 from kvorum.sim.profile import Profile
 from kvorum.sim.run import run
+from tests.sim.operator.run import OPERATOR
 
 pytestmark = pytest.mark.long
+
+BUGS = {**STORMS.bugs, **OPERATOR.bugs}
 
 FIRST_SEEDS = {
     "admit-a-twin": 2,
@@ -68,11 +71,11 @@ IN_THE_GATE = {"skip-fsync", "vote-twice", "watch-gap", "serve-after-removal"}
 )
 @pytest.mark.interpreted
 def test_a_bug_is_found(name: str) -> None:
-    bug = BUGS[name]
+    bug, command = BUGS[name], OPERATOR if name in OPERATOR.bugs else STORMS
     found = []
     first = FIRST_SEEDS.get(name, 1)
     for seed in sorted(range(1, bug.within + 1), key=lambda seed: seed != first):
-        verdict = run_with(name, seed, {})
+        verdict = command.run(seed, name, {})
         if verdict.checker in bug.caught_by:
             return
         found.append(verdict.checker or "nothing")

@@ -3,8 +3,8 @@
 import pytest
 
 from kvorum.sim import cli
-from kvorum.sim.profile import OPERATOR_DEFAULTS, OPERATOR_TASKS, Profile
-from kvorum.sim.run import run
+from tests.sim.operator.profile import OPERATOR_DEFAULTS, OPERATOR_TASKS, OperatorProfile
+from tests.sim.operator.run import OPERATOR, OperatorRun
 
 pytestmark = pytest.mark.long
 
@@ -14,8 +14,8 @@ IN_PAIRS = {"force_a_copy", "drill", "reuse_host", "change_all_addresses", "moun
 
 def _trace(seed: int, *tasks: str) -> str:
     lines: list[str] = []
-    profile = Profile(**OPERATOR_DEFAULTS, operator_tasks=tasks, founded_as_etcd=True)
-    verdict = run(seed, profile, echo=lines.append)
+    profile = OperatorProfile(**OPERATOR_DEFAULTS, operator_tasks=tasks, founded_as_etcd=True)
+    verdict = OperatorRun(seed, profile, lines.append).verdict()
     assert not verdict.checker, verdict.what
     return "\n".join(lines)
 
@@ -35,12 +35,12 @@ def test_a_task_ends_with_full_strength(task: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 101))
 def test_tasks_with_accidents(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
-    assert cli.main(["--operator", "--seed", str(seed)]) == 0, capsys.readouterr().out
+    assert cli.main(["--seed", str(seed)], OPERATOR) == 0, capsys.readouterr().out
 
 
 @pytest.mark.slow
 def test_a_member_joins_anew_after_its_clone_has_taken_its_place(capsys):
-    assert cli.main(["--operator", "--seed", "712700474", "--verbose"]) == 0
+    assert cli.main(["--seed", "712700474", "--verbose"], OPERATOR) == 0
     assert "m2: the member will join its cluster anew" in capsys.readouterr().out
 
 
@@ -51,7 +51,7 @@ def test_the_same_seed_gives_the_same_trace() -> None:
 
 
 def test_an_unknown_task_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
-    assert cli.main(["--operator", "--set", "operator_tasks=move,rest"]) == 2
+    assert cli.main(["--set", "operator_tasks=move,rest"], OPERATOR) == 2
     assert "no task rest" in capsys.readouterr().err
 
 

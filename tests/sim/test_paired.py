@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from kvorum.sim import cli
-from kvorum.sim.operator.comparison import (
+from kvorum.sim.trace import ViolationError
+from tests.sim.operator.comparison import (
     EXEMPTIONS,
     TOLERATED_SECONDS,
     Sample,
@@ -13,9 +14,8 @@ from kvorum.sim.operator.comparison import (
     ServiceRecord,
     compare,
 )
-from kvorum.sim.profile import OPERATOR_DEFAULTS, OPERATOR_TASKS, Profile
-from kvorum.sim.run import run
-from kvorum.sim.trace import ViolationError
+from tests.sim.operator.profile import OPERATOR_DEFAULTS, OPERATOR_TASKS, OperatorProfile
+from tests.sim.operator.run import OPERATOR, OperatorRun
 
 MANUAL = Path(__file__).parents[2] / "docs/operating/self-repair.md"
 
@@ -98,22 +98,22 @@ def test_the_manual_lists_each_exemption_with_its_reason() -> None:
     ],
 )
 def test_an_idle_cluster_does_no_worse(task: str, etcd_members: int, exemptions: tuple[str, ...]) -> None:
-    profile = Profile(
+    profile = OperatorProfile(
         **OPERATOR_DEFAULTS, operator_tasks=(task,), paired=True, idle=True, etcd_members=etcd_members
     )
-    verdict = run(1, profile)
+    verdict = OperatorRun(1, profile, None).verdict()
     assert (verdict.what, verdict.exemptions) == ("", exemptions)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(len(OPERATOR_TASKS)), ids=OPERATOR_TASKS)
 def test_each_task_does_no_worse(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
-    assert cli.main(["--paired", "--seed", str(seed)]) == 0, capsys.readouterr().out
+    assert cli.main(["--paired", "--seed", str(seed)], OPERATOR) == 0, capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
-    "arguments", ["--set paired=true", "--paired --set etcd_members=9", "--set etcd_members=1"]
+    "arguments", ["--paired --set operator_tasks=", "--paired --set etcd_members=9", "--set etcd_members=1"]
 )
 def test_an_impossible_pair_is_refused(arguments: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert cli.main(arguments.split()) == 2
+    assert cli.main(arguments.split(), OPERATOR) == 2
     assert "paired run" in capsys.readouterr().err

@@ -13,7 +13,6 @@ links fail. The same seed always gives the same trace. With ``--repair``, the me
 | ``faults/`` | what goes wrong meanwhile |
 | ``checkers/`` | Raft's safety, linearizability, and a model of etcd |
 | ``bugs/`` | deliberate bugs that the checkers must find |
-| ``operator/`` | ``--operator`` and ``--paired``: moves, clones, restores and forced starts |
 
 The simulator may import every core and ``server``; the product does not import it. It has no sockets and no
 HTTP/2: ``tests/system/cluster`` runs those with real processes. Production code has no flag for the

@@ -6,63 +6,97 @@ import multiprocessing
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from typing import Any, Final
 
 from kvorum.sim import profile as profiles
 from kvorum.sim import recording
 from kvorum.sim.bugs import injected_bugs
+from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.source_imports import prefer_source
-from kvorum.sim.run import Verdict, run
+from kvorum.sim.run import Run, Verdict
 
 TAIL_SHOWN: Final = 60
-_DRAW: Final = {
-    "": profiles.draw,
-    "repair": profiles.draw_repair,
-    "defaults": profiles.draw_defaults,
-    "operator": profiles.draw_operator,
-    "paired": profiles.draw_paired,
-}
 
 
-def main(arguments: Sequence[str]) -> int:
+class SimulatorCommand:
+    """What the command line can run. The tests derive a command for other runs than storms."""
+
+    module = "kvorum.sim"
+    run_type: type[Run] = Run
+    profile_type = profiles.Profile
+    bugs: Mapping[str, Bug] = injected_bugs.BUGS
+    modes: Mapping[str, tuple[Callable[[int], profiles.Profile], str]] = {
+        "": (profiles.draw, ""),
+        "repair": (profiles.draw_repair, "run storms with failing disks and self-repair"),
+        "defaults": (
+            profiles.draw_defaults,
+            "run such storms without self-repair, and let an operator follow the advice",
+        ),
+    }
+    """For each flag, the function that draws a seed's profile, and the help. The empty one is the default."""
+
+    def profile(self, seed: int, bug: str | None, changes: dict[str, Any], mode: str) -> profiles.Profile:
+        """Return the bug's profile or else the seed's, with some fields changed. Raises ValueError."""
+        if bug is not None:
+            return self.bugs[bug].profile_with(changes)
+        return profiles.adjusted(self.modes[mode][0](seed), changes)
+
+    def switched_on(self, bug: str | None) -> AbstractContextManager[None]:
+        """Return a context in which the bug, if any, is applied."""
+        return nullcontext() if bug is None else injected_bugs.switched_on(self.bugs[bug])
+
+    def run(
+        self, seed: int, bug: str | None, changes: dict[str, Any], mode: str = "", verbose: bool = False
+    ) -> Verdict:
+        """Run one seed."""
+        profile = self.profile(seed, bug, changes, mode)
+        with self.switched_on(bug):
+            return self.run_type(seed, profile, _print if verbose else None).verdict()
+
+
+STORMS: Final = SimulatorCommand()
+
+
+def main(arguments: Sequence[str], command: SimulatorCommand = STORMS) -> int:
     """Run the seeds. Returns 0 if all passed, 1 if one failed, 2 if the arguments are wrong."""
-    options = _parser().parse_args(arguments)
+    options = _parser(command).parse_args(arguments)
     seeds = range(options.seed, options.seed + 1) if options.seeds is None else options.seeds
     try:
-        changes = _changes(options.set)
+        changes = _changes(options.set, command.profile_type())
         for seed in seeds:
-            if options.bug:
-                injected_bugs.BUGS[options.bug].profile_with(changes)
-            else:
-                _profile(seed, changes, options.mode)
+            command.profile(seed, options.bug, changes, options.mode)
     except ValueError as error:
         sys.stderr.write(f"error: {error}\n")
         return 2
     if options.record:
-        _record(options.seed, options.bug, changes, options.mode)
+        profile = command.profile(options.seed, options.bug, changes, options.mode)
+        with command.switched_on(options.bug):
+            recording.record(command.run_type, options.seed, profile)
         return 0  # the recording has the verdict
+    run = partial(command.run, bug=options.bug, changes=changes, mode=options.mode, verbose=options.verbose)
     if len(seeds) == 1:
-        verdict = _run((seeds[0], options.bug, changes, options.verbose, options.mode))
+        verdict = run(seeds[0])
         _report(verdict, options)
         return 1 if verdict.checker else 0
-    return _run_many(seeds, options, changes)
+    return _run_many(run, seeds, options)
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m kvorum.sim", description=__doc__)
+def _parser(command: SimulatorCommand) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog=f"python -m {command.module}", description="Run simulated clusters."
+    )
     parser.add_argument("--seed", type=int, default=1, help="the seed to run (default 1)")
     parser.add_argument("--seeds", type=_range, help="A..B: all seeds from A to B, both included")
-    parser.add_argument("--bug", choices=sorted(injected_bugs.BUGS), help="switch on a deliberate mistake")
+    parser.add_argument("--bug", choices=sorted(command.bugs), help="switch on a deliberate mistake")
     modes = parser.add_mutually_exclusive_group()
-    for mode, text in (
-        ("repair", "run storms with failing disks and self-repair"),
-        ("defaults", "run such storms without self-repair, and let an operator follow the advice"),
-        ("operator", "let an operator move, restore and force members with self-repair"),
-        ("paired", "run an operator's task with and without self-repair, and compare the results"),
-    ):
-        modes.add_argument(f"--{mode}", dest="mode", action="store_const", const=mode, default="", help=text)
+    for mode, (_, text) in command.modes.items():
+        if mode:
+            modes.add_argument(f"--{mode}", dest="mode", action="store_const", const=mode, help=text)
+    parser.set_defaults(mode="", module=command.module)
     parser.add_argument("--processes", type=int, default=1, help="how many seeds to run at a time")
     parser.add_argument("--verbose", action="store_true", help="print the whole trace")
     parser.add_argument(
@@ -84,11 +118,8 @@ def _range(text: str) -> range:
     return range(int(first), int(last) + 1)
 
 
-def _changes(settings: Iterable[str]) -> dict[str, Any]:
-    defaults = profiles.Profile()
-    types = {
-        field.name: type(getattr(defaults, field.name)) for field in dataclasses.fields(profiles.Profile)
-    }
+def _changes(settings: Iterable[str], defaults: profiles.Profile) -> dict[str, Any]:
+    types = {field.name: type(getattr(defaults, field.name)) for field in dataclasses.fields(defaults)}
     changes: dict[str, Any] = {}
     for setting in settings:
         name, _, text = setting.partition("=")
@@ -102,40 +133,18 @@ def _changes(settings: Iterable[str]) -> dict[str, Any]:
     return changes
 
 
-def _run(task: tuple[int, str | None, dict[str, Any], bool, str]) -> Verdict:
-    seed, bug, changes, verbose, mode = task
-    echo = _print if verbose else None
-    if bug is not None:
-        return injected_bugs.run_with(bug, seed, changes, echo=echo)
-    return run(seed, _profile(seed, changes, mode), echo=echo)
-
-
-def _profile(seed: int, changes: dict[str, Any], mode: str) -> profiles.Profile:
-    return profiles.adjusted(_DRAW[mode](seed), changes)
-
-
-def _record(seed: int, bug_name: str | None, changes: dict[str, Any], mode: str) -> None:
-    if bug_name is None:
-        recording.record(seed, _profile(seed, changes, mode))
-        return
-    bug = injected_bugs.BUGS[bug_name]
-    with injected_bugs.switched_on(bug):
-        recording.record(seed, bug.profile_with(changes))
-
-
-def _run_many(seeds: range, options: argparse.Namespace, changes: dict[str, Any]) -> int:
+def _run_many(run: Callable[[int], Verdict], seeds: range, options: argparse.Namespace) -> int:
     started = time.perf_counter()
-    tasks = [(seed, options.bug, changes, options.verbose, options.mode) for seed in seeds]
     verdicts: list[Verdict] = []
     failed = 0
     if options.processes > 1:
         context = multiprocessing.get_context("spawn")
         with ProcessPoolExecutor(options.processes, context, prefer_source if options.bug else None) as pool:
-            for verdict in pool.map(_run, tasks):
+            for verdict in pool.map(run, seeds):
                 failed += _one_of_many(verdict, options, verdicts)
     else:
-        for task in tasks:
-            failed += _one_of_many(_run(task), options, verdicts)
+        for seed in seeds:
+            failed += _one_of_many(run(seed), options, verdicts)
     took = time.perf_counter() - started
     _report_exemptions(verdicts)
     _print(
@@ -163,7 +172,7 @@ def _one_of_many(verdict: Verdict, options: argparse.Namespace, verdicts: list[V
 
 
 def _replay(verdict: Verdict, options: argparse.Namespace) -> str:
-    parts = ["python -m kvorum.sim", f"--seed {verdict.seed}"]
+    parts = [f"python -m {options.module}", f"--seed {verdict.seed}"]
     if options.mode:
         parts.append(f"--{options.mode}")
     if options.bug:

@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
@@ -19,7 +19,6 @@ from kvorum.sim.checkers.raft_invariants import RaftChecker
 from kvorum.sim.checkers.responses import Oracle
 from kvorum.sim.checkers.self_repair import RepairChecker
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.operator.unchecked import UncheckedRaft, UncheckedRepairs
 from kvorum.sim.peers import MessagePeers
 from kvorum.sim.platform.handshakes import SimulatedTls
 from kvorum.sim.platform.loop import SimulatedLoop
@@ -42,9 +41,11 @@ COLLIDING_NEWCOMERS: Final = (3511, 242523, 135240, 8205, 42071, 19491, 33285, 1
 """The same for m1 to m9 as members that are added later. Their IDs also contain the time."""
 
 
-@final
 class SimulatedCluster:
     """The members of one run. ``members`` holds every member that ever existed, in the order of creation."""
+
+    has_supervisors = False
+    """Whether a member without self-repair may exit at any error, as etcd does, and is then started again."""
 
     def __init__(
         self,
@@ -54,7 +55,7 @@ class SimulatedCluster:
         loop: SimulatedLoop,
         echo: Callable[[str], None] | None = None,
     ) -> None:
-        self.profile: Final = profile
+        self.profile = profile
         self.dice: Final = dice
         self.loop: Final = loop
         self.trace: Final = Trace(loop.time, echo)
@@ -63,9 +64,8 @@ class SimulatedCluster:
         self.moved_to: Final[dict[str, str]] = {}
         """The host name of each machine whose address has changed. Nothing responds at its former ones."""
         self.oracle: Final = Oracle()
-        raft_checker = UncheckedRaft if profile.operator_tasks else RaftChecker
-        self.raft_checker: Final[RaftChecker] = raft_checker(self.trace, self.by_id, profile.members)
-        self.repair_checker: Final = UncheckedRepairs(self) if profile.operator_tasks else RepairChecker(self)
+        self.raft_checker = RaftChecker(self.trace, self.by_id, profile.members)
+        self.repair_checker = RepairChecker(self)
         self.network: Final = Network(
             loop, random.Random(dice.random()), self._deliver, self._lost, self._deliver_snapshot
         )
@@ -321,10 +321,14 @@ class SimulatedCluster:
         self.snapshots += 1
         self.raft_checker.installed(member, snapshot.metadata.index)
 
+    def cluster_to_join(self, member: SimulatedMember) -> JoinedCluster | None:
+        """Return the cluster that an empty member under a supervisor joins, or None if it founds one."""
+        return member.joined
+
     def left(self, member: SimulatedMember) -> None:
         """Stop a member for good, because it learned that it was removed."""
         self.trace.fault(f"{member.name} was removed, and stops")
-        if self.profile.self_repair or self.profile.operator_tasks:  # its supervisor starts it again
+        if self.profile.self_repair or self.has_supervisors:  # its supervisor starts it again
             self.crashed(member, power=False)
             return
         member.removed = True

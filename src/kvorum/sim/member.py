@@ -28,7 +28,6 @@ from kvorum.server.options import NodeOptions
 from kvorum.server.publish import Publisher
 from kvorum.server.versions.cluster_version import LOCAL_VERSION
 from kvorum.sim.faults.memory import Memory, is_injected
-from kvorum.sim.operator.plain_start import find_cluster
 from kvorum.sim.parts import (
     DISK_ERRORS,
     ObservedNode,
@@ -201,7 +200,7 @@ class SimulatedMember:
         bootstrap = Bootstrap(config, log, clock=process.time, machine=bootstrap_machine)
         try:
             if self._may_exit:
-                self.joined = None if bootstrap.has_data else find_cluster(cluster, self)
+                self.joined = None if bootstrap.has_data else cluster.cluster_to_join(self)
             parts = bootstrap.begin(self.joined)
         except (*DISK_ERRORS, DamageError, LogLostError, BootstrapError) as error:
             self._could_not_start(error)
@@ -211,7 +210,7 @@ class SimulatedMember:
     @property
     def _may_exit(self) -> bool:
         """Whether the member meets an operator's mistakes without self-repair. It then exits like etcd."""
-        return bool(self._cluster.profile.operator_tasks) and not self.config.auto_repair
+        return self._cluster.has_supervisors and not self.config.auto_repair
 
     def _opened(
         self, process: Process, parts: MemberParts, open_store: Callable[[str], Store], alone: bool

@@ -6,7 +6,7 @@ together hide what one of them alone would show.
 
 import random
 from dataclasses import dataclass, fields, replace
-from typing import Any, Final, final
+from typing import Any, Final
 
 from kvorum.base import limits
 
@@ -27,20 +27,9 @@ DEFAULT_FAULTS: Final = (
     "retire", "clone", "operator_removes",
 )  # fmt: skip
 """Those for members without it."""
-OPERATOR_TASKS: Final = (
-    "move", "old_copy", "roll_back", "roll_back_unseen", "mount_late", "never_mount", "clone", "restore",
-    "lose_verdict", "mistype", "remove_and_add", "replace_host", "force", "force_a_copy", "drill",
-    "reuse_host", "change_address", "change_all_addresses", "mount_over", "fill_disk", "lose_site",
-)  # fmt: skip
-"""Every task of ``operator/tasks.py``."""
-OPERATOR_DEFAULTS: Final[dict[str, Any]] = {
-    "self_repair": True, "streams": True, "think_seconds": 0.4, "patience_seconds": 0.5,
-    "scrub_seconds": 3600.0,
-}  # fmt: skip
 _NOT_WITH_REPAIR: Final = ("add", "remove", "joint", "update", "no_memory", "busy", "reorder")
 
 
-@final
 @dataclass(frozen=True)
 class Profile:
     """The parameters of one run. Times are in seconds of simulated time."""
@@ -147,18 +136,6 @@ class Profile:
     history: bool = False
     """Whether members that would found a cluster find an archive, once a key was written."""
     scrub_seconds: float = 4.0
-    operator_tasks: tuple[str, ...] = ()
-    """What an operator does, in this order. With any, ``operator/`` replaces the clients and the faults."""
-    accidents: float = 0.0
-    """The probability that a member fails during a task."""
-    founded_as_etcd: bool = False
-    """Whether the cluster's ID follows from the flags, so that a restore with the old token repeats it."""
-    idle: bool = False
-    """Whether the operator's cluster gets writes only between the tasks, and from the tasks themselves."""
-    paired: bool = False
-    """Whether the operator's first task runs with and without self-repair (``operator/comparison.py``)."""
-    etcd_members: int = 0
-    """In a paired run, how many members behave as etcd does: they have no self-repair and no status route."""
 
 
 USUAL_SIZES: Final = 3 * ((limits.MAX_REQUEST_BYTES, 0.0),)
@@ -263,45 +240,9 @@ def draw_defaults(seed: int) -> Profile:
     return replace(draw_repair(seed), default_flags=True, remove_after_seconds=0.0, repair_faults=faults)
 
 
-def draw_operator(seed: int) -> Profile:
-    """Return the profile of a seed with an operator."""
-    dice = random.Random(f"operator {seed}")
-    return Profile(
-        **OPERATOR_DEFAULTS,
-        operator_tasks=tuple(dice.choices(OPERATOR_TASKS, k=3)),
-        members=dice.choice((3, 3, 3, 3, 5)),
-        accidents=dice.choice((0.0, 0.5, 1.0)),
-        founded_as_etcd=dice.random() < 0.5,
-        snapshot_count=dice.choice((15, 60, 1000)),
-        catchup_entries=dice.choice((5, 40)),
-        sync_seconds=dice.choice((0.002, 0.02)),
-        delay_seconds=dice.choice((0.0005, 0.002, 0.02)),
-        step_crashes=dice.choice((0.0, 0.0, 0.2)),
-        idle=dice.random() < 0.3,
-    )
-
-
-def draw_paired(seed: int) -> Profile:
-    """Return the profile of a seed that runs with and without self-repair. Seeds take the tasks in turn."""
-    return replace(
-        draw_operator(seed),
-        paired=True,
-        operator_tasks=(OPERATOR_TASKS[seed % len(OPERATOR_TASKS)],),
-        etcd_members=random.Random(f"paired {seed}").choice((0, 0, 0, 0, 1, 2)),
-        step_crashes=0.0,
-    )
-
-
 def adjusted(profile: Profile, changes: dict[str, Any]) -> Profile:
     """Return a profile with some fields changed. Raises ValueError for unknown fields and conflicts."""
-    unknown = changes.keys() - {field.name for field in fields(Profile)}
+    unknown = changes.keys() - {field.name for field in fields(profile)}
     if unknown:
         raise ValueError(f"a profile has no {', '.join(sorted(unknown))}")
-    if unknown := set(changes.get("operator_tasks", ())) - set(OPERATOR_TASKS):
-        raise ValueError(f"an operator has no task {', '.join(sorted(unknown))}")
-    profile = replace(profile, **changes)
-    if profile.paired and not profile.operator_tasks:
-        raise ValueError("a paired run needs one of the operator_tasks")
-    if profile.etcd_members and not (profile.paired and 0 < profile.etcd_members < profile.members):
-        raise ValueError("etcd_members needs a paired run, and must leave a member with self-repair")
-    return profile
+    return replace(profile, **changes)

@@ -30,7 +30,7 @@ VIOLATION_CHARACTERS: Final = 1000
 """Some violations list a whole history."""
 
 
-def record(seed: int, profile: Profile) -> None:
+def record(run_type: type[Run], seed: int, profile: Profile) -> None:
     """Write a run to stdout. The process ends early at a signal, after a time, or if the reader is gone."""
 
     def end(number: int, _frame: object) -> None:
@@ -43,7 +43,7 @@ def record(seed: int, profile: Profile) -> None:
 
     signals = signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE, signal.SIGALRM
     signal.pthread_sigmask(signal.SIG_BLOCK, signals)
-    run = Run(seed, profile, None)
+    run = run_type(seed, profile, None)
     for number in signals:
         signal.signal(number, end)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, signals)

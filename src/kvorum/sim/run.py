@@ -17,7 +17,7 @@ import tempfile
 import warnings
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, Final, final
 
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest
@@ -41,10 +41,7 @@ from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.faults.nemesis import Nemesis
 from kvorum.sim.faults.self_repair import RepairFaults
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.operator import comparison
-from kvorum.sim.operator.rounds import Rounds
 from kvorum.sim.platform.loop import DeadlockError, SimulatedLoop
-from kvorum.sim.platform.volume import guarded_disks
 from kvorum.sim.profile import Profile
 from kvorum.sim.self_repair import failpoints
 from kvorum.sim.small_steps import hasty_maintenance, small_limits, small_steps
@@ -88,7 +85,7 @@ class Verdict:
     what: str = ""
     tail: tuple[str, ...] = ()
     exemptions: tuple[str, ...] = ()
-    """Why a check was left out: ``history-lost``, ``majority-lost``, or keys of ``comparison.EXEMPTIONS``."""
+    """Why a check was left out: for example ``history-lost`` or ``majority-lost``."""
 
 
 def run(
@@ -98,23 +95,13 @@ def run(
     echo: Callable[[str], None] | None = None,
 ) -> Verdict:
     """Run one seed, with the seed's own profile unless another one is given."""
-    profile = profile or profiles.draw(seed)
-    first = Run(seed, profile, echo)
-    verdict = first.verdict()
-    if verdict.checker or not profile.paired:
-        return verdict
-    control = Run(seed, replace(profile, self_repair=False), echo)
-    if (control_verdict := control.verdict()).checker:
-        return control_verdict
-    try:
-        return replace(verdict, exemptions=comparison.compare(first.outcome, control.outcome))
-    except ViolationError as error:
-        return replace(verdict, checker=error.checker, what=str(error), tail=tuple(first.cluster.trace.tail))
+    return Run(seed, profile or profiles.draw(seed), echo).verdict()
 
 
-@final
 class Run:
-    """One run of one seed."""
+    """One run of one seed. A subclass can replace the storm with other work by overriding ``_run_phases``."""
+
+    cluster_type: type[SimulatedCluster] = SimulatedCluster
 
     def __init__(self, seed: int, profile: Profile, echo: Callable[[str], None] | None) -> None:
         self._seed: Final = seed
@@ -124,7 +111,7 @@ class Run:
         self._loop: Final = SimulatedLoop(self._fail)
         memory = _MEMORY if os.path.isdir(_MEMORY) else None
         self.directory: Final = tempfile.mkdtemp(prefix="kvorum-sim-", dir=memory)
-        self.cluster: Final = SimulatedCluster(profile, self._dice, self.directory, self._loop, echo)
+        self.cluster: Final = self.cluster_type(profile, self._dice, self.directory, self._loop, echo)
         self._nemesis: Final = Nemesis(self.cluster, random.Random(self._dice.random()))
         self.cluster.on_crash = self._nemesis.restart_later
         self._repairs: Final = RepairFaults(self.cluster, self._nemesis, random.Random(f"disks {seed}"))
@@ -133,8 +120,6 @@ class Run:
         self._v2_steps: Final[dict[str, list[linearizability.Step]]] = {}
         self._v2_streams: V2Streams | None = None
         self._exemptions: tuple[str, ...] = ()
-        self.outcome = comparison.ServiceRecord()
-        """What the clients have seen in one half of a paired run."""
 
     def verdict(self) -> Verdict:
         """Run the seed and return its verdict."""
@@ -148,14 +133,7 @@ class Run:
         random.seed(self._seed)  # the watch hub's jitter uses the global generator
         failure: BaseException | None = None
         try:
-            with (
-                small_steps() if self._profile.small_steps else nullcontext(),
-                small_limits() if self._profile.small_limits else nullcontext(),
-                hasty_maintenance() if self._profile.care else nullcontext(),
-                failpoints(self.cluster.at_step) if self._profile.self_repair else nullcontext(),
-                guarded_disks() if self._profile.operator_tasks else nullcontext(),
-            ):
-                self._loop.run_until_complete(self._guarded())
+            self._run_loop()
         except (ViolationError, AssertionError, DeadlockError) as error:
             failure = error
         finally:
@@ -173,6 +151,15 @@ class Run:
         if failure is not None and not isinstance(failure, ViolationError):
             failure = ViolationError("program", repr(failure)).with_traceback(failure.__traceback__)
         return self._make_verdict(failure)
+
+    def _run_loop(self) -> None:
+        with (
+            small_steps() if self._profile.small_steps else nullcontext(),
+            small_limits() if self._profile.small_limits else nullcontext(),
+            hasty_maintenance() if self._profile.care else nullcontext(),
+            failpoints(self.cluster.at_step) if self._profile.self_repair else nullcontext(),
+        ):
+            self._loop.run_until_complete(self._guarded())
 
     def _cancel_calls(self) -> None:
         """Cancel the tasks of unanswered calls. All members have ended before."""
@@ -212,6 +199,7 @@ class Run:
     _main: "asyncio.Task[None] | None" = None
 
     async def _guarded(self) -> None:
+        self.cluster.trace.note(f"seed {self._seed}: {self._profile}")
         self._main = asyncio.ensure_future(self._run_phases())
         try:
             await self._main
@@ -227,11 +215,6 @@ class Run:
 
     async def _run_phases(self) -> None:
         cluster, profile = self.cluster, self._profile
-        cluster.trace.note(f"seed {self._seed}: {profile}")
-        if profile.operator_tasks:
-            rounds = Rounds(cluster, random.Random(self._dice.random()))
-            await (rounds.run_without_advice(self.outcome) if profile.paired else rounds.run())
-            return
         cluster.create()
         self._start_workload()
         self._nemesis.start()

@@ -50,12 +50,12 @@ def main(arguments: Sequence[str]) -> int:
     if bug:
         usual = usual._replace(kinds=bug.bound.kinds, with_defaults=bug.bound.with_defaults)
     bound = usual._replace(**chosen)
-    began, search = time.process_time(), ModelSearch(bound)
+    began, search = time.perf_counter(), ModelSearch(bound)
     with planted(bug, bound.members) if bug else nullcontext():
         found = next(search.violations(), None)
-    seconds = time.process_time() - began
+    seconds = time.perf_counter() - began
     print(bound)
-    print(f"{len(search.worlds):,} states, {search.transitions:,} transitions, {seconds:.0f} s of CPU")
+    print(f"{len(search.worlds):,} states, {search.transitions:,} transitions, {seconds:.0f} s")
     print("no violation" if found is None else found.describe())
     return int(found is not None)
 

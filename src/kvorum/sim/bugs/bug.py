@@ -18,7 +18,8 @@ class Bug:
         patches: (owner, name, function that returns the wrong version).
         caught_by: the checkers of which one must find it.
         within: the number of seeds, counted from 1, within which a checker must find it.
-        profile: changes to the default profile.
+        profile: changes to ``base``.
+        base: the default profile of the kind of run that finds the bug.
     """
 
     what: str
@@ -26,7 +27,8 @@ class Bug:
     caught_by: tuple[str, ...]
     within: int
     profile: dict[str, Any] = field(default_factory=dict)
+    base: profiles.Profile = field(default_factory=profiles.Profile)
 
     def profile_with(self, changes: dict[str, Any]) -> profiles.Profile:
         """Return the profile that exposes the bug, with some fields changed."""
-        return profiles.adjusted(profiles.Profile(), {**self.profile, **changes})
+        return profiles.adjusted(self.base, {**self.profile, **changes})

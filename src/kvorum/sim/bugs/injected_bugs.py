@@ -7,9 +7,9 @@ that expose it, and a small run. The seeds are 1, 2, 3, and so on. ``tests/sim/t
 table. ``python -m kvorum.sim --bug NAME --seed N`` runs one bug.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Any, Final
+from typing import Final
 
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_requests
@@ -44,9 +44,7 @@ from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.sim.bugs import bug_patches, storage_patches
 from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.repair_bugs import REPAIR_BUGS
-from kvorum.sim.operator.bugs import OPERATOR_BUGS
 from kvorum.sim.platform import process
-from kvorum.sim.run import Verdict, run
 from kvorum.state.apply import alarms, applier, auth, decode
 from kvorum.state.lease.lessor import Lessor
 from kvorum.state.watch import catch_up
@@ -76,15 +74,6 @@ def switched_on(bug: Bug) -> Iterator[None]:
             setattr(owner, name, make(original))
             stack.callback(setattr, owner, name, original)
         yield
-
-
-def run_with(
-    name: str, seed: int, changes: dict[str, Any], *, echo: Callable[[str], None] | None = None
-) -> Verdict:
-    """Run a seed with a bug, in the bug's profile."""
-    bug = BUGS[name]
-    with switched_on(bug):
-        return run(seed, bug.profile_with(changes), echo=echo)
 
 
 _ARCHIVE: Final = {
@@ -694,6 +683,5 @@ BUGS: Final[dict[str, Bug]] = {
         ("archive",), 20, _ARCHIVE,
     ),
     **REPAIR_BUGS,
-    **OPERATOR_BUGS,
 }  # fmt: skip
 """All deliberate bugs, by name."""

@@ -7,17 +7,15 @@ It also does to the files what failing disks and mistaken operators do.
 import os
 import random
 import shutil
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, cast, final
-from unittest.mock import patch
 
 from kvorum.config.settings import Config
 from kvorum.member.integrity.records import FileSystem
 from kvorum.sim.platform.machine import SimulatedMachine
 from kvorum.storage.layout import RETIRED_FILE
-from kvorum.storage.own_directory import OwnDirectory, check_not_replaced
+from kvorum.storage.own_directory import OwnDirectory
 from kvorum.storage.wal.decoder import SECTOR_BYTES
 from kvorum.storage.wal.disk import Disk
 from kvorum.storage.wal.errors import WalError
@@ -286,24 +284,6 @@ class Volume:
         """See ``Disk``."""
         names = {*self._machine.disk.list(path), *(os.listdir(path) if os.path.isdir(path) else ())}
         return sorted(names | {name[len(path) + 1 :].partition("/")[0] for name in self._below(path)})
-
-
-@contextmanager
-def guarded_disks() -> Iterator[None]:
-    """Let the simulated disks refuse changes in a replaced directory, as ``OsDisk`` does."""
-
-    def guarded(method: Callable[..., object]) -> Callable[..., object]:
-        def call(disk: MemoryDisk, path: str, *others: str, **modes: bool) -> object:
-            if method.__name__ != "open" or any(modes.values()):
-                check_not_replaced(path)
-            return method(disk, path, *others, **modes)
-
-        return call
-
-    with ExitStack() as stack:
-        for name in ("open", "rename", "unlink", "sync_dir"):
-            stack.enter_context(patch.object(MemoryDisk, name, guarded(getattr(MemoryDisk, name))))
-        yield
 
 
 def _exchange_names(first: MemoryDisk, second: MemoryDisk) -> None:

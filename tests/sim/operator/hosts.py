@@ -9,10 +9,10 @@ from dataclasses import dataclass, field, replace
 from typing import Final, final
 
 from kvorum.base.urls import parse_url
-from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.platform.volume import VolumeCopy
 from kvorum.sim.trace import ViolationError
+from tests.sim.operator.cluster import OperatorCluster
 
 
 def keys_in(content: bytes) -> set[bytes]:
@@ -61,7 +61,7 @@ class Round:
 class Hosts:
     """The hosts of one run. A process that ends is started again, unless the operator has stopped it."""
 
-    def __init__(self, cluster: SimulatedCluster, dice: random.Random) -> None:
+    def __init__(self, cluster: OperatorCluster, dice: random.Random) -> None:
         self.cluster: Final = cluster
         self.dice: Final = dice
         """The operator's choices. No draw may depend on what members do, or paired runs would differ."""

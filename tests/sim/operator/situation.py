@@ -4,8 +4,8 @@ from typing import Final, final
 
 from kvorum.member.integrity.states import DataState
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.operator.comparison import Sample, Service
-from kvorum.sim.operator.hosts import Hosts
+from tests.sim.operator.comparison import Sample, Service
+from tests.sim.operator.hosts import Hosts
 
 
 def _can_describe_log(host: SimulatedMember) -> bool:

@@ -7,18 +7,18 @@ from typing import Final, final
 
 from kvorum.member.integrity.states import DataState
 from kvorum.member.start.bootstrap import Bootstrap, Machine
-from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.operator.commands import member_remove
-from kvorum.sim.operator.comparison import Sample, ServiceRecord
-from kvorum.sim.operator.hosts import Hosts, Round
-from kvorum.sim.operator.remedies import Remedies
-from kvorum.sim.operator.situation import HostSituation
-from kvorum.sim.operator.tasks import EXCHANGE_SECONDS, OBSERVED_SECONDS, OperatorTasks
-from kvorum.sim.operator.writes import WriteChecker
 from kvorum.sim.parts import silent_log
 from kvorum.sim.platform.machine import SEGMENT_BYTES
 from kvorum.sim.trace import ViolationError
+from tests.sim.operator.cluster import OperatorCluster
+from tests.sim.operator.commands import member_remove
+from tests.sim.operator.comparison import Sample, ServiceRecord
+from tests.sim.operator.hosts import Hosts, Round
+from tests.sim.operator.remedies import Remedies
+from tests.sim.operator.situation import HostSituation
+from tests.sim.operator.tasks import EXCHANGE_SECONDS, OBSERVED_SECONDS, OperatorTasks
+from tests.sim.operator.writes import WriteChecker
 
 RECOVERY_SECONDS: Final = 120.0
 """The time after a task within which all members must vote again. Several remedies may be needed."""
@@ -35,7 +35,7 @@ def _has_recovered(host: SimulatedMember) -> bool:
 class Rounds:
     """One run with an operator."""
 
-    def __init__(self, cluster: SimulatedCluster, dice: random.Random) -> None:
+    def __init__(self, cluster: OperatorCluster, dice: random.Random) -> None:
         cluster.add_founders()
         self._cluster: Final = cluster
         self._hosts: Final = Hosts(cluster, dice)

@@ -7,12 +7,12 @@ from typing import Final, final
 from kvorum.base.procedures import rejoin_member
 from kvorum.member.integrity.advice import Explanation, Remedy, RemedyKind
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.operator.commands import member_remove, member_update
-from kvorum.sim.operator.hosts import Hosts
-from kvorum.sim.operator.writes import WriteChecker
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.layout import IDENTITY_FILE
 from kvorum.telemetry.problems import Problem
+from tests.sim.operator.commands import member_remove, member_update
+from tests.sim.operator.hosts import Hosts
+from tests.sim.operator.writes import WriteChecker
 
 READING_SECONDS: Final = 5.0
 """For so long, neither the hosts nor the advice must change before the operator acts."""

@@ -9,9 +9,9 @@ from kvorum.member.integrity.states import HISTORY
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest, RangeResponse
 from kvorum.sim.clients.kv import METHODS, Connection
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.operator.comparison import Service
-from kvorum.sim.operator.hosts import Hosts
 from kvorum.sim.trace import ViolationError
+from tests.sim.operator.comparison import Service
+from tests.sim.operator.hosts import Hosts
 
 NOTICE_SECONDS: Final = 5.0
 """The time after a start or a new link within which members must have compared their histories."""

@@ -20,7 +20,7 @@ happens only with self-repair:
   other run. Shorter gaps pass, because elections take random times and a starting member asks its peers
   first.
 
-The first two compare whole runs, so a pair in which both runs lose writes passes. ``--operator`` has no such
+The first two compare whole runs, so a pair in which both runs lose writes passes. A single run has no such
 allowance. ``make sim`` runs each task about five times, and CI runs six of the tasks once.
 
 In a third of the pairs, one or two members stand in for etcd: they run Kvorum without self-repair and without

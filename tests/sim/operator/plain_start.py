@@ -3,17 +3,13 @@
 Kvorum's own members always run the checks of ``member/integrity/``. ``--defaults`` simulates those.
 """
 
-from typing import TYPE_CHECKING
-
 from kvorum.member.start.bootstrap import BootstrapError, JoinedCluster
 from kvorum.member.start.initial_cluster import initial_members
-
-if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
-    from kvorum.sim.member import SimulatedMember
+from kvorum.sim.cluster import SimulatedCluster
+from kvorum.sim.member import SimulatedMember
 
 
-def find_cluster(cluster: "SimulatedCluster", host: "SimulatedMember") -> JoinedCluster | None:
+def find_cluster(cluster: SimulatedCluster, host: SimulatedMember) -> JoinedCluster | None:
     """Return the cluster that an empty member joins, or None if it founds one. Raises BootstrapError."""
     config = host.config
     configured = initial_members(config.initial_members(), config.initial_cluster_token)

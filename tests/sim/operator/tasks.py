@@ -13,14 +13,14 @@ from typing import Final, final
 from kvorum.member.integrity.advice import UNCERTAIN_FORCE
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.operator import backups
-from kvorum.sim.operator.commands import member_add, member_remove, member_update
-from kvorum.sim.operator.comparison import TOLERATED_SECONDS, Service
-from kvorum.sim.operator.hosts import Hosts, initial_cluster, keys_in
-from kvorum.sim.operator.writes import NOTICE_SECONDS, WriteChecker
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.layout import IDENTITY_FILE
 from kvorum.storage.mvcc.store import Store
+from tests.sim.operator import backups
+from tests.sim.operator.commands import member_add, member_remove, member_update
+from tests.sim.operator.comparison import TOLERATED_SECONDS, Service
+from tests.sim.operator.hosts import Hosts, initial_cluster, keys_in
+from tests.sim.operator.writes import NOTICE_SECONDS, WriteChecker
 
 EXCHANGE_SECONDS: Final = 3.0
 """After so long, all members have seen each other's state."""

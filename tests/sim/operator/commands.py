@@ -9,7 +9,7 @@ from typing import Any, Final
 from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.errors import EtcdError
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.operator.hosts import Hosts
+from tests.sim.operator.hosts import Hosts
 
 _COMMAND_SECONDS: Final = 1.0
 """A command always takes this long, so that paired runs stay in step."""

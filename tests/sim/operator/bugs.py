@@ -12,6 +12,7 @@ Each rule of self-repair has a bug that a checker must find:
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from kvorum.cluster.peer.gate import PeerGate
@@ -26,8 +27,10 @@ from kvorum.member.self_repair import admission_planner
 from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import Function, always_false, do_nothing
 from kvorum.sim.bugs.repair_patches import always_true
-from kvorum.sim.profile import OPERATOR_DEFAULTS
 from kvorum.storage import own_directory
+from tests.sim.operator.profile import OPERATOR_DEFAULTS, OperatorProfile
+
+_bug: Final = partial(Bug, base=OperatorProfile())
 
 
 def _doing(*tasks: str, **changes: Any) -> dict[str, Any]:
@@ -95,33 +98,33 @@ _FOLLOW_SURVIVOR: Final = (
 """Members take a forced start for an automatic removal by their own history."""
 
 OPERATOR_BUGS: Final = {
-    "ignore-unreadable-verdict": Bug(
+    "ignore-unreadable-verdict": _bug(
         "a member that cannot read the scrubber's verdict serves its data again",
         ((record, "load", _ignore_damage),),
         ("wrong-data",), 10, _doing("lose_verdict"),
     ),
-    "never-look-again": Bug(
+    "never-look-again": _bug(
         "a member that waits does not notice that its volume has been mounted",
         ((MemberRecords, "listing", do_nothing),),
         ("full-strength",), 20, _doing("mount_late"),
     ),
-    "open-gate": Bug(
+    "open-gate": _bug(
         "members exchange Raft's messages although they have different histories",
         ((PeerGate, "admits", always_true), (monitor.Monitor, "heard", _ignore_nobody)),
         ("restore-undone", "lost-write", "two-histories", "full-strength"), 20,
         _doing("restore", founded_as_etcd=True, members=5),
     ),
-    "compare-only-positions": Bug(
+    "compare-only-positions": _bug(
         "members take entries with the same term and index for the same entries",
         ((comparison, "first_conflict", always_false),),
         ("two-histories",), 20, _doing("roll_back_unseen"),
     ),
-    "advise-itself": Bug(
+    "advise-itself": _bug(
         "each member names itself as the best survivor",
         ((advice, "ranked", lambda _original: list),),
         ("same-advice",), 20, _doing("never_mount", members=5),
     ),
-    "join-without-proof": Bug(
+    "join-without-proof": _bug(
         "a member sets its files aside for a quorum that lacks some of their writes",
         (
             *_FOLLOW_SURVIVOR,
@@ -129,17 +132,17 @@ OPERATOR_BUGS: Final = {
         ),
         ("lost-write",), 20, _doing("force"),
     ),
-    "drop-a-refused-force": Bug(
+    "drop-a-refused-force": _bug(
         "a member whose --force-new-cluster is refused starts as if it did not have the flag",
         ((planner, "_force", _start_as_usual), (planner, "_check", do_nothing)),
         ("force-ignored",), 10, _doing("force_a_copy", paired=True, idle=True),
     ),
-    "yield-to-another-history": Bug(
+    "yield-to-another-history": _bug(
         "members set their logs aside, and follow the copy from a recovery drill",
         _FOLLOW_SURVIVOR,
         ("foreign-data",), 10, _doing("drill", paired=True, idle=True),
     ),
-    "serve-after-removal": Bug(
+    "serve-after-removal": _bug(
         "the old majority keeps serving beside a survivor that was forced",
         (
             (PeerCallbacks, "removed_from_cluster", _only_without_repair),
@@ -147,7 +150,7 @@ OPERATOR_BUGS: Final = {
         ),
         ("serves-removed",), 10, _doing("lose_site", paired=True, idle=True),
     ),
-    "claim-a-former-address": Bug(
+    "claim-a-former-address": _bug(
         "a cluster takes in the empty host at an address of its old --initial-cluster",
         (
             (IntegrityChecks, "_observe", _call_former_members),
@@ -156,12 +159,12 @@ OPERATOR_BUGS: Final = {
         ),
         ("foreign-data",), 10, _doing("reuse_host", paired=True, idle=True),
     ),
-    "overlook-a-mount": Bug(
+    "overlook-a-mount": _bug(
         "a member takes the volume that was mounted over its files for its own",
         ((own_directory.OwnDirectory, "replacement", do_nothing),),
         ("older-files",), 10, _doing("mount_over", paired=True),
     ),
-    "distrust-every-copy": Bug(
+    "distrust-every-copy": _bug(
         "members that were all moved to new disks wait for an operator, although all of them respond",
         ((plan_start, "_most_complete_voter", do_nothing),),
         ("serves-less",), 20, _doing("move", paired=True, idle=True),

@@ -1,12 +1,14 @@
 """An operator works on a cluster with self-repair, and follows the advice that its members print.
 
-``python -m kvorum.sim --operator --seed N`` runs a few rounds. Each has one task, often with an accident, and
+``python -m tests.sim.operator --seed N`` runs a few rounds. Each has one task, often with an accident, and
 ends when all members vote again. Restores and forced starts begin other histories, so this mode has its own
 client and checkers. They know the disks and what the operator has done, and use no evidence of the members.
 ``--paired`` runs one task twice instead: with self-repair, and with members that stand for etcd.
 
 | module | contents |
 |---|---|
+| ``run.py``, ``profile.py`` | one seed from start to verdict, and what the seed selects |
+| ``cluster.py`` | how the cluster differs from that of a storm |
 | ``rounds.py`` | the order of a run, and the return to full strength |
 | ``tasks.py`` | the operator's work, the mistakes and the accidents |
 | ``commands.py`` | ``member add``, ``member remove`` and ``member update`` |
