@@ -119,7 +119,8 @@ def pausing(directory, module):
     "command", ["kvorum", "kvorum gateway", "kvorum grpc-proxy", "kvorumctl", "kvorumutl"]
 )
 def test_sigterm_ends_the_imports(supervise, tmp_path, command):
-    paused, (program, *words) = pausing(tmp_path, "dataclasses"), command.split()
+    imported = "unicodedata" if command == "kvorumctl" else "dataclasses"
+    paused, (program, *words) = pausing(tmp_path, imported), command.split()
     server = supervise([BIN / program, *words, "--help"], PYTHONPATH=str(tmp_path))
     wait_until(paused.exists, "the import", 60)
     assert not server.has_told("READY=1")

@@ -36,5 +36,7 @@ def test_signals_end_a_member_with_etcds_status(program, start_member, number, s
     assert ask(f"{member.url}/version", timeout=60)[0] == 200
     member.signal(number)
     assert member.wait_exit() == status
-    has_stacks = any(line.startswith(("goroutine ", "Current thread ")) for line in member.log_lines)
+    # Python calls no thread the current one if the signal meets a thread that is just starting.
+    starts = "goroutine ", "Current thread ", "Thread "
+    has_stacks = any(line.startswith(starts) for line in member.log_lines)
     assert has_stacks == (status == 2)

@@ -39,7 +39,6 @@ from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.table_check import check_tables
 from kvorum.server.snapshots.local import LoadedState
-from kvorum.server.snapshots.small_backup import SMALL_DATABASE_BYTES, NeedsProcessError, export_in_member
 from kvorum.storage.mvcc.errors import BackendError, fault_in
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.lmdb.library import lock_path
@@ -379,17 +378,19 @@ class SnapshotSource:
         return _unnamed_file(tempfile.gettempdir(), self._export_bytes(), room)
 
     async def _export_backup(self) -> ExportedSnapshot:
-        if self._store.backend.size_in_use <= SMALL_DATABASE_BYTES and not self.deleted_files():
-            with suppress(NeedsProcessError):
-                return await self._to_file(self._export_in_member)
-        return await self._export_to_file("none")
+        from kvorum.server.snapshots import small_backup  # imported late, because a start does not need it
 
-    async def _export_in_member(self, file: BinaryIO) -> tuple[ExportResult, bytes]:
-        applied = self._store.revision, self._store.consistent_index
-        await commit_applied(self._store)
-        exported = await export_in_member(self._store.backend, file)
-        _check_contents(exported, b"", *applied)
-        return exported, b""
+        async def export(file: BinaryIO) -> tuple[ExportResult, bytes]:
+            applied = self._store.revision, self._store.consistent_index
+            await commit_applied(self._store)
+            exported = await small_backup.export_in_member(self._store.backend, file)
+            _check_contents(exported, b"", *applied)
+            return exported, b""
+
+        if self._store.backend.size_in_use <= small_backup.SMALL_DATABASE_BYTES and not self.deleted_files():
+            with suppress(small_backup.NeedsProcessError):
+                return await self._to_file(export)
+        return await self._export_to_file("none")
 
     async def _export_to_file(self, v2_form: str) -> ExportedSnapshot:
         return await self._to_file(partial(self._export, v2_form))
