@@ -252,7 +252,7 @@ def test_large_binary_values_alternate_with_others(inside: Inside) -> None:
 def test_many_clients_that_continue_to_read_a_long_value_take_turns(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.base.golang._JSON_PIECE", 1 << 18)
+    monkeypatch.setattr("kvorum.base.go_json._JSON_PIECE", 1 << 18)
     monkeypatch.setattr("kvorum.base.limits.V2_HISTORY_CHARACTERS", 1 << 25)
     store, paths = inside.node.v2.store, [f"long/{number}" for number in range(10)]
     inside.call(lambda: [store.set(f"/1/{path}", False, path + "\udcff" * 600_000, 0) for path in paths])
