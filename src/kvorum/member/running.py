@@ -3,6 +3,7 @@
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, final
@@ -50,7 +51,6 @@ from kvorum.net.grpc.reflection import ReflectionService
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.tls.identity import common_name
-from kvorum.runtime.system.background_thread import BackgroundThread
 from kvorum.runtime.system.cpu_wait import waited_for_cpu
 from kvorum.server.clocks.revision_clock import RevisionClock
 from kvorum.server.integrity import Cause
@@ -103,8 +103,10 @@ class RunningMember:
         self._scrubber: Scrubber
         self._probes: HealthHandlers
         versions.check_not_older(parts.cluster.version)
-        background = BackgroundThread("kvorum-background", lambda error: self.deleted_files.job_failed(error))
-        add("background thread", stop=background.stop)
+        self._background: Final = ThreadPoolExecutor(1, "kvorum-background")
+        self._takes_jobs = True
+        add("background thread", stop=self._finish_jobs)
+        self._background.submit(bool)  # starts the thread, which the system may refuse later
         self._syncs = SlowSyncs(parts.disk_metrics.fsync_seconds.observe, loop.time, waited_for_cpu)
         self._writer = WalWriter(parts.wal, loop, observe_write=parts.disk_metrics.write_seconds.observe)
         self.deleted_files: DeletedFiles = DeletedFiles(directory, config, parts, self._writer, opening.fail)
@@ -120,8 +122,8 @@ class RunningMember:
             wal=parts.wal,
             writer=self.deleted_files,
             files=MemberFiles(config, parts, transport.callbacks.sink),
-            save_in_background=background.submit,
-            sync_in_background=background.submit,
+            save_in_background=self._in_background,
+            sync_in_background=self._in_background,
             sender=transport.notices,
             connections=transport.connections,
             is_sending_snapshot=transport.callbacks.source.in_flight,
@@ -171,6 +173,25 @@ class RunningMember:
         if Cause.DELETED_FILES in self.node.position.integrity.causes:
             return ""
         return await self._probes.find_fault(set(), serializable=False)
+
+    def _in_background(self, work: Callable[[], None], done: Callable[[], None]) -> None:
+        """Run a job, such as a sync of the database, after the earlier ones. Then call ``done`` here."""
+        loop = self._failed.get_loop()
+
+        def run() -> None:
+            try:
+                work()
+            except BaseException as error:
+                loop.call_soon_threadsafe(self.deleted_files.job_failed, error)
+            else:
+                loop.call_soon_threadsafe(done)
+
+        if self._takes_jobs:  # the ``done`` of the last job may ask for another one
+            self._background.submit(run)
+
+    def _finish_jobs(self) -> None:
+        self._takes_jobs = False
+        self._background.shutdown()
 
     def _add_services(self, catch_up_check: CatchUpCheck, opening: Opening, stop_clients: Step) -> None:
         """Add the services that use the node. They stop from the last to the first, before the node."""

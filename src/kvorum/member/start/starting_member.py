@@ -1,6 +1,5 @@
 """The part of a member that exists before its files are open."""
 
-import asyncio
 from functools import partial
 from typing import Final, final
 
@@ -40,7 +39,7 @@ class StartingMember:
                 config.distributed_tracing_instance_id,
                 config.distributed_tracing_sampling_rate / MILLION,
             )
-            services.add("tracing", stop=partial(asyncio.to_thread, self.traces.close))
+            services.add("tracing", stop=self.traces.close)
         self.rate_limits: Final = read_rules(config.rate_limits) if config.rate_limits else {}
         self.archiving = None
         if config.archive_url:

@@ -1,7 +1,8 @@
-"""Blocking work in a thread of its own, for code that runs in other people's programs.
+"""Blocking work in a thread of its own, for calls that may hang or outlive the main thread.
 
-Python's thread pools refuse all work once the main thread has returned, although the program's other threads
-may run for days. The threads of a pool may also all be busy.
+Other blocking work goes to Python's thread pools: ``asyncio.to_thread``, or a ``ThreadPoolExecutor(1)`` where
+the order matters. But a pool's threads may all be busy, and the program waits for them at its end. A pool
+also refuses all work once the main thread has returned, although other threads may run for days.
 """
 
 import asyncio

@@ -292,8 +292,7 @@ class Leases:
     async def _confirm_renewal(self) -> bool:
         is_confirmed = await self.confirm_leadership(applies=False)
         if is_confirmed and failpoint.enabled:  # as in etcd, other requests may revoke the lease meanwhile
-            loop = asyncio.get_running_loop()
-            await loop.run_in_executor(None, failpoint.hit, "beforeCheckpointInLeaseRenew")
+            await asyncio.to_thread(failpoint.hit, "beforeCheckpointInLeaseRenew")
         return is_confirmed
 
     def _renew(self, lease_ids: list[int]) -> list[int | None]:

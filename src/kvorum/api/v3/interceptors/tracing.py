@@ -11,7 +11,6 @@ needs neither them nor the time to load them. Source: etcd ``server/embed/config
 """
 
 import asyncio
-import threading
 import time
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final, final
@@ -32,6 +31,7 @@ from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.state.apply.operations import DeleteOp, KvOp, PutOp, RangeOp, TxnOp
 
 if TYPE_CHECKING:
@@ -164,11 +164,10 @@ class Traces(Interceptor):
                 self._tracer.start_span(name, parent, attributes=attributes, start_time=start).end(end)
         span.end(end)
 
-    def close(self) -> None:
+    async def close(self) -> None:
         """Send the last spans. If the collector does not answer soon, they are lost."""
-        sending = threading.Thread(target=self._provider.shutdown, daemon=True)
-        sending.start()
-        sending.join(TRACE_CLOSE_SECONDS)
+        sending = in_own_thread(self._provider.shutdown, "kvorum-tracing", daemon=True)
+        await asyncio.wait([sending], timeout=TRACE_CLOSE_SECONDS)
 
 
 def _address(sockname: object) -> dict[str, Any]:
