@@ -18,14 +18,19 @@ SHARED = ("backup", "snapshot restore")
 
 
 def _flags(described):
-    rows = ""
+    """Return a table of flags. It has a column for defaults only if some flag has one."""
+    rows = []
     for usage, text in described:
         meaning, _, default = text.partition("  [")
         default = default.removesuffix("]").replace("True", "true")
         default = re.sub("default: (.*)", r"`\1`", default)
-        meaning = re.sub(r"([|<*])", r"\\\1", meaning)
-        rows += f"| `{usage}` | {default} | {meaning} |\n"
-    return rows and f"| flag | default | meaning |\n|---|---|---|\n{rows}\n"
+        rows.append([f"`{usage}`", default, re.sub(r"([|<*])", r"\\\1", meaning)])
+    if not rows:
+        return ""
+    has_defaults = any(default for _, default, _ in rows)
+    table = [row if has_defaults else row[::2] for row in [["flag", "default", "meaning"], *rows]]
+    head, *body = (f"| {' | '.join(row)} |\n" for row in table)
+    return f"{head}{'|---' * len(table[0])}|\n{''.join(body)}\n"
 
 
 def _flags_of(command, tool):
