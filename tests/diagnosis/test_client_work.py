@@ -46,7 +46,7 @@ SMALL = f"--memory-budget-bytes={MIN_MEMORY_BUDGET_BYTES}"
 )
 def test_the_share_and_the_age_of_failures_decide_the_level(seconds, levels):
     counts = [WorkCounts(age_seconds=age, failed=failed, total=total) for age, failed, total in seconds]
-    vitals = VitalsResponse(last_field=37, failed_work=[FailedWork(kind="writes", seconds=counts)])
+    vitals = VitalsResponse(failed_work=[FailedWork(kind="writes", seconds=counts)])
     assert [one.level for one in work_findings(facts_of(1, is_kvorum=True, report=vitals), Shell())] == levels
 
 

@@ -6,13 +6,12 @@ from urllib.request import urlopen
 import pytest
 
 from kvorum import __version__
-from kvorum.diagnosis.metric_lines import MetricLines
-from kvorum.diagnosis.releases import MemberRelease, release_in_metrics
+from kvorum.diagnosis.releases import MemberRelease
 from tests.diagnosis.advice import at, wait_finding
 from tests.diagnosis.test_doctor import found, member
 from tests.support import process
 from tests.system.cluster.conftest import form as form
-from tests.system.release.upgrades.old_releases import release
+from tests.system.release.upgrades.old_releases import LAST_RELEASE, release
 from tests.system.repair.support import FAST, started
 
 
@@ -32,16 +31,18 @@ def test_only_a_known_difference_is_an_unfinished_upgrade(first, second, is_unfi
 
 
 @pytest.mark.slow
-def test_an_upgrade_from_the_first_release_beside_etcd(form, doctor, kvorumctl):
-    cluster, _ = started(form, [process.kvorum(), release("83130aeb"), process.etcd()], FAST)
+def test_an_upgrade_from_the_last_release_beside_etcd(form, doctor, kvorumctl):
+    cluster, _ = started(form, [process.kvorum(), release(LAST_RELEASE), process.etcd()], FAST)
     new, old, _ = cluster.members
     ask = partial(doctor, at(new))
-    wait_finding(ask, "upgrade", "m2: 0.1.0.")
+    wait_finding(ask, "upgrade", "m2: 0.3.0")
     releases = [MemberRelease(one["release"], one["commit"]) for one in ask()["members"]]
-    assert [one.version for one in releases] == [__version__, "0.1.0", ""]
-    for one, expected in zip(cluster.members, releases, strict=True):
+    assert [one.version for one in releases] == [__version__, "0.3.0", ""]
+    for one, expected in zip((new, old), releases[:2], strict=True):
         with urlopen(f"{one.url}/metrics") as page:
-            assert release_in_metrics(MetricLines(page.read().decode())) == expected
+            (line,) = (line for line in page.read().decode().splitlines() if line.startswith("kvorum_build"))
+        assert f'version="{expected.version}"' in line
+        assert f'commit="{expected.commit}"' in line
     assert f"Kvorum {releases[0]} runs on m1." in kvorumctl(at(new), "doctor").stdout.decode()
     new.wait_log(f'"kvorum-version":"{__version__}","git-sha":"{releases[0].commit}"')
     old.stop()

@@ -9,7 +9,7 @@ from tests.diagnosis.test_doctor import found, member
 from tests.support import process
 from tests.support.waiting import wait_until
 from tests.system.cluster.conftest import form as form
-from tests.system.release.upgrades.old_releases import release
+from tests.system.release.upgrades.old_releases import LAST_RELEASE, release
 from tests.system.repair.support import FAST, REPAIR, started
 
 TOKEN = "--initial-cluster-token=confidential"
@@ -43,7 +43,7 @@ def test_limits_must_agree_but_the_token_need_not_without_self_repair(form, doct
 
 @pytest.mark.slow
 def test_a_mixed_cluster_has_only_the_differences_that_it_was_given(form, doctor):
-    cluster, _ = started(form, [process.kvorum(), release("5d9a5a87"), process.etcd()], FAST)
+    cluster, _ = started(form, [process.kvorum(), release(LAST_RELEASE), process.etcd()], FAST)
     new, old, etcd = cluster.members
     ask = partial(doctor, at(new))
     assert differing(ask()) == set()

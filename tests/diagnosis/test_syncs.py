@@ -43,7 +43,7 @@ def test_the_finding_names_the_cause(period, seconds, waited, late, summary):
     assert ("faster disk" in finding.advice, "CPU" in finding.advice) == (summary != CPU, summary != DISK)
 
 
-def test_both_are_named_for_etcd_and_earlier_releases():
+def test_both_are_named_for_etcd():
     assert report(member(1, slow_syncs=9, slow_sync_seconds=9)).findings[0].summary == BOTH
 
 

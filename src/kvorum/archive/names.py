@@ -97,7 +97,7 @@ class FullSnapshot(NamedTuple):
 
 
 class HashFile(NamedTuple):
-    """The hash of a state. It lies among the blocks, which earlier releases remove but do not list."""
+    """The hash of a state. It lies among the blocks, and expires with them."""
 
     position: Position
     tag: str

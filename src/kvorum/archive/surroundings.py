@@ -40,7 +40,7 @@ def _without_panic(call: Callable[[], T]) -> T:
 def replace_text(path: Path, text: str) -> None:
     """Write a small file of the member, so that a kill leaves the old or the new text. It blocks.
 
-    The text stays plain, so that an earlier release continues the same timeline after a rollback.
+    The text stays plain, so that release 0.3.0 continues the same timeline after a rollback.
     """
     small_files.replace(OsDisk(), path, lambda _unfinished: os.fsencode(text), is_durable=False)
 

@@ -42,7 +42,7 @@ _STRING: Final = re.compile(r'"[^"]*"?')
 """A string of JSON without escaped quotes. Its brackets do not count, because clients choose the URLs."""
 
 _MAY_RETURN: Final = re.compile(rb'{"kvorumMayReturn":true(?:,"fork":\[([0-9]{1,19}),([0-9]{1,19})\])?}')
-"""The context of an automatic removal. etcd and older releases never read the context of a removal."""
+"""The context of an automatic removal. etcd never reads the context of a removal."""
 
 ERR_ID_REMOVED: Final = known_error(errors.NOT_FOUND, errors.ERR_MEMBER_NOT_FOUND.message)
 """To gRPC clients, a removed member looks like an unknown one. Over HTTP the two errors differ."""

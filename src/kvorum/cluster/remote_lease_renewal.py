@@ -38,7 +38,7 @@ TTL_BATCH_PATH: Final = "/leases/kvorum-ttl"
 """The path for the time to live of several leases. The request is the same. The response consists of one
 LeaseInternalResponse after the other."""
 SENDER_HEADER: Final = "x-kvorum-sender"
-"""The member ID and the Raft term of a batch's sender, in decimal. Older releases omit and ignore it."""
+"""The member ID and the Raft term of a batch's sender, in decimal."""
 
 # LeaseCheckpointRequest: checkpoints = 1. LeaseCheckpoint: ID = 1, remaining_TTL = 2.
 _LEASE_TAG: Final = b"\x0a"

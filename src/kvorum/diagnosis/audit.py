@@ -68,7 +68,7 @@ async def _ask(
     try:
         answer = await ask(client, one.endpoint, "Audit/Search", request, AuditSearchResponse)
     except NeedsKvorumError:
-        return "it is etcd or an older Kvorum, and has no audit log"
+        return "it is etcd, and has no audit log"
     except EtcdError as error:
         if error.code in (PERMISSION_DENIED, UNAUTHENTICATED, INVALID_ARGUMENT):
             raise

@@ -67,11 +67,6 @@ class MetricLines:
         found = (_SERVER_ID.search(labels) for labels, _ in self._lines["etcd_server_id"])
         return next((int(one[1], 16) for one in found if one), 0)
 
-    def label(self, name: str, label: str) -> str:
-        """Return the first value that a label of a metric has, or ""."""
-        found = (re.search(rf'\b{label}="([^"]*)"', labels) for labels, _ in self._lines[name])
-        return next((one[1] for one in found if one), "")
-
     def has_problem(self, kind: str) -> bool:
         """Return whether the member reports a problem of this kind."""
         return (f'kind="{kind}"', 1.0) in self._lines["kvorum_problem"]

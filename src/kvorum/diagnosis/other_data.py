@@ -48,14 +48,13 @@ async def of_etcd(client: AsyncClient, endpoint: str | None) -> list[OtherData]:
 async def measure(client: AsyncClient) -> Sequence[OtherData]:
     """Return the kinds of which the cluster has records, as far as the user may see them.
 
-    Of etcd and of older releases of Kvorum, only the number of leases is known.
+    Of etcd, only the number of leases is known.
 
     Raises:
         EtcdError: No member answers.
     """
     with suppress(inspect.NeedsKvorumError):
-        if (vitals := await inspect.vitals(client, None, limits.SIZES_SECONDS)).last_field:
-            return in_vitals(vitals)
+        return in_vitals(await inspect.vitals(client, None, limits.SIZES_SECONDS))
     try:
         return await of_etcd(client.with_timeout(limits.SIZES_SECONDS), None)
     except EtcdError as error:

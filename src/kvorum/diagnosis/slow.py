@@ -100,7 +100,7 @@ async def _ask(client: AsyncClient, located: LocatedMember) -> tuple[AskedMember
     try:
         answer = await inspect.ask(client, located.endpoint, "Timing/Slow", pb.SlowRequest(), pb.SlowResponse)
     except inspect.NeedsKvorumError:
-        return AskedMember(name, problem="it is etcd or an older Kvorum, which list no slow requests"), []
+        return AskedMember(name, problem="it is etcd, which lists no slow requests"), []
     except EtcdError as error:
         if error.code in (PERMISSION_DENIED, UNAUTHENTICATED):
             raise

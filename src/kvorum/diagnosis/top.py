@@ -87,7 +87,7 @@ async def _ask(client: AsyncClient, member: LocatedMember) -> pb.TopResponse | s
     except (AuthenticationError, PermissionDeniedError):
         raise
     except inspect.NeedsKvorumError:
-        return "it is etcd, or an older Kvorum, and does not count its clients"
+        return "it is etcd, and does not count its clients"
     except EtcdError as error:
         return problem_of(error)
     except TimeoutError:

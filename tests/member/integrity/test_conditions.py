@@ -262,7 +262,7 @@ UNCOMMITTED = runs("c", promise=Promise(2, 0, 0, 8))
 REPLACED_AT_9 = {"term": 3, "marks": (*MARKS, LogMark(9, 3, EMPTY))}
 JUST_RESTORED = founder("c", **RESTORED)
 LED_SINCE_RESTORE = runs("c", is_restored=True, marks=(LogMark(3, 1, 555),))
-BEFORE_RESTORE = runs("a", run=0, marks=(), **SAW_MORE)
+BEFORE_RESTORE = runs("a", marks=(), **SAW_MORE)
 HIGHER_TERM = {"seen": {3: Promise(3)}}
 
 # Each row has a function, whether its result is true, a reason, and two statuses.
@@ -303,10 +303,9 @@ COMPARISONS = [
     (comparison.missing_proof, True, "a conflict", runs("c"), runs("a", **OTHER)),
     (comparison.missing_proof, True, "a restore", LED_SINCE_RESTORE, BEFORE_RESTORE),
     (comparison.missing_proof, True, "a shorter log", runs("c"), runs("a", end=8)),
-    (comparison.missing_proof, True, "an earlier term", runs("c"), runs("a", term=1, run=0)),
+    (comparison.missing_proof, True, "an earlier term", runs("c"), runs("a", term=1)),
     (comparison.missing_proof, True, "the term ends before its commit",
      runs("c"), runs("a", term=3, marks=(*MARKS, LogMark(9)))),
-    (comparison.missing_proof, False, "a release without marks", runs("c"), runs("a", run=0, marks=())),
     (comparison.missing_proof, False, "no commit of a leader",
      runs("c", committed_term=1), runs("a", **FORGETFUL)),
 ]

@@ -170,21 +170,6 @@ def test_members_that_get_snapshots_of_etcd_at_different_positions(form):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("old_at", [1, 2])
-def test_a_member_of_the_last_release_gets_the_index_of_its_equal(form, old_at):
-    """It has the same index as one of the two new members: the higher or the lower one."""
-    cluster = form([process.etcd37()] * 3, SNAPSHOTS)
-    old = release(FORMAT_5)
-    for at, member in enumerate(cluster.members):
-        if at in (0, 3 - old_at):
-            many(member, 60)
-        replace(cluster, member, old if at == old_at else process.kvorum())
-    assert swap(cluster, cluster.members[0], "/owner") == ["new"] * 3
-    cluster.members[0].wait_log("raising the v2 index")
-    check_same_state(cluster)
-
-
-@pytest.mark.slow
 def test_a_second_start_lets_converted_members_write_while_another_is_down(form):
     """See mixed-clusters.md: etcd has not recorded that the members converted earlier have a v2 store."""
     cluster = form([process.etcd37()] * 3, SNAPSHOTS)
@@ -240,7 +225,7 @@ def test_members_of_etcd_apply_the_entries_that_raise_the_index(form):
 
 
 @pytest.mark.slow
-def test_a_cluster_that_the_last_release_has_divided_is_repaired(form):
+def test_a_cluster_that_an_early_build_has_divided_is_repaired(form):
     cluster = form([process.etcd37()] * 3, SNAPSHOTS)
     convert(cluster, [release(FORMAT_5)] * 3)
     first, _, wrong = cluster.members

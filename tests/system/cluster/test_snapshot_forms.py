@@ -20,7 +20,7 @@ from tests.support.client import Client
 from tests.support.cluster import LOOSE, forming
 from tests.support.ports import free_port
 from tests.system.cluster.test_catching_up import left_over
-from tests.system.release.upgrades.old_releases import FORMAT_2, read, release, write
+from tests.system.release.upgrades.old_releases import LAST_RELEASE, read, release, write
 
 pytestmark = pytest.mark.long
 
@@ -37,13 +37,18 @@ def post(member, sender, cluster_id, body):
 
 @pytest.mark.parametrize(
     ("sender", "receiver", "form"),
-    [("own", "own", DIRECT_FORM), ("own", "old", "bbolt"), ("own", "etcd", "bbolt"), ("old", "own", None)],
+    [
+        ("own", "own", DIRECT_FORM),
+        ("own", "old", DIRECT_FORM),
+        ("own", "etcd", "bbolt"),
+        ("old", "own", DIRECT_FORM),
+    ],
 )
 def test_a_new_member_gets_a_form_that_it_reads(tmp_path, sender, receiver, form):
     programs = {
         "own": process.kvorum,
         "etcd": process.etcd37,
-        "old": lambda: release(FORMAT_2),
+        "old": lambda: release(LAST_RELEASE),
     }
     with forming(tmp_path, [programs[sender]()], FLAGS) as cluster:
         (leader,) = cluster.members

@@ -1,7 +1,7 @@
 """Whether a stream works, and the report about broken links that members add to their streams' heartbeats.
 
 A member needs these reports to know whether the others reach each other. The report is empty while all links
-work, so it adds no traffic to a healthy cluster. etcd and older releases ignore it, and send none.
+work, so it adds no traffic to a healthy cluster. etcd ignores it, and sends none.
 """
 
 import struct

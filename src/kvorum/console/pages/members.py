@@ -12,7 +12,7 @@ from kvorum.diagnosis import inspect, members
 from kvorum.diagnosis.doctor.network import describe_links
 from kvorum.diagnosis.doctor.reach import Reach, reach_of
 from kvorum.diagnosis.members import ALARM, LocatedMember, alarms_of, is_barred, leader_of
-from kvorum.diagnosis.releases import MemberRelease, release_in_vitals
+from kvorum.diagnosis.releases import MemberRelease
 
 
 async def locate(call: PageCall) -> list[LocatedMember]:
@@ -62,7 +62,8 @@ def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
 async def _release_of(call: PageCall, found: LocatedMember) -> MemberRelease:
     if found.status:
         with suppress(EtcdError):
-            return release_in_vitals(await inspect.vitals(call.client, found.endpoint))
+            vitals = await inspect.vitals(call.client, found.endpoint)
+            return MemberRelease(vitals.release, vitals.commit)
     return MemberRelease()
 
 

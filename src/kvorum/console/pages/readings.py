@@ -45,7 +45,7 @@ def from_metrics(text: str, seconds: float) -> Reading:
     metrics = MetricLines(text)
     started, latency = "grpc_server_started_total", "etcd_server_request_duration_seconds"
     if not metrics.total(f"{latency}_count"):
-        latency = "grpc_server_handling_seconds"  # older releases have only this, with --metrics=extensive
+        latency = "grpc_server_handling_seconds"  # older etcd has only this, with --metrics=extensive
     timings = {"fsync": metrics.timings("etcd_disk_wal_fsync_duration_seconds")}
     if metrics.total(f"{latency}_count"):
         timings["read_latency"] = metrics.timings(latency, ("Range",))

@@ -48,7 +48,7 @@ from kvorum.diagnosis.members import (
 )
 from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.diagnosis.other_data import OtherData
-from kvorum.diagnosis.releases import MemberRelease, release_in_metrics, release_in_vitals
+from kvorum.diagnosis.releases import MemberRelease
 from kvorum.diagnosis.repair_status import Sighting, sightings
 from kvorum.errors import ERR_INVALID_AUTH_TOKEN, ERR_USER_EMPTY
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_in, expiry_of
@@ -348,7 +348,7 @@ async def _add_vitals(client: AsyncClient, facts: MemberFacts, status: Status, t
 
 
 def _add_kvorums(facts: MemberFacts, vitals: VitalsResponse) -> None:
-    facts.is_kvorum, facts.report, facts.release = True, vitals, release_in_vitals(vitals)
+    facts.is_kvorum, facts.report, facts.release = True, vitals, MemberRelease(vitals.release, vitals.commit)
     facts.repair, facts.other_data = vitals.repair, other_data.in_vitals(vitals)
     vitals.compact_revision = max(0, vitals.compact_revision)
     facts.certificates = [
@@ -380,13 +380,13 @@ def add_metrics(
     facts: MemberFacts, status: Status, before: MetricLines, after: MetricLines, now: float
 ) -> None:
     """Add what two readings of etcd's metrics say. They are ``WATCH_DISK_SECONDS`` apart."""
-    facts.metrics, facts.release, report = (before, after), release_in_metrics(after), facts.report
+    facts.metrics, report = (before, after), facts.report
     report.quota_bytes = int(after.total("etcd_server_quota_backend_bytes"))
     report.quota_used_bytes, facts.keys = status.size_bytes, int(after.total(_KEYS))
     report.compact_revision = int(after.total("etcd_debugging_mvcc_compact_revision"))
     started = after.total("process_start_time_seconds")
     compacted = after.total("etcd_debugging_mvcc_db_compaction_last")
-    if compacted or not report.compact_revision:  # older releases do not say when they have compacted
+    if compacted or not report.compact_revision:  # older etcd does not say when it has compacted
         report.uncompacted_seconds = now - (compacted or started)
     changes = "etcd_server_leader_changes_seen_total"
     is_young = now - started <= RECENT_ELECTION_SECONDS

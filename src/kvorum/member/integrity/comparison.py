@@ -134,8 +134,7 @@ def missing_proof(own: PeerStatus, holder: PeerStatus) -> str:
 
 def _has_forgotten_term(holder: PeerStatus, own: PeerStatus) -> bool:
     """Return whether a member has no mark for the last commit of this one, so a conflict would not show."""
-    sends_marks = bool(holder.run)
-    if not sends_marks or own.committed_term <= FIRST_TERM:
+    if own.committed_term <= FIRST_TERM:
         return False
     start = history.mark_at(holder.marks, own.committed).first
     return own.committed_term not in {mark.term for mark in holder.marks if mark.first >= start}

@@ -147,7 +147,7 @@ class StatusExchange:
                 sender = PeerStatus.decode(request.body)
             except ValueError as error:
                 return error_response(400, str(error))
-            if sender.joins_as != own.joins_as:
+            if sender.run and sender.joins_as != own.joins_as:
                 self._called_by(sender, own)
             if self._is_removed(sender.member_id):
                 own = own.changed(has_removed_asker=True)
@@ -339,8 +339,8 @@ class StatusExchange:
     async def _ask_at(self, url: str, own: PeerStatus) -> PeerStatus:
         client, seconds = self._client, self._timeout_seconds
         answer = await client.post(url, STATUS_PATH, own.encode(), timeout_seconds=seconds, repeatable=True)
-        if answer.status == 200:
-            return PeerStatus.decode(answer.body)
+        if answer.status == 200 and (status := PeerStatus.decode(answer.body)).run:
+            return status
         try:
             cluster = await fetch_cluster(url, client, seconds)
         except ValueError:

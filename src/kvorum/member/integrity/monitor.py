@@ -93,10 +93,8 @@ class Monitor:
         if not peer.member_id or peer.member_id == own.member_id or peer.cluster_id != own.cluster_id:
             return
         gate, listed = self.parts.peer_gate, own.member(peer.member_id)
-        process = peer.run or peer.joins_as
-        has_talked = gate.admits_run(process)
-        is_admitted = may_talk(own, peer, has_talked=has_talked)
-        gate.judge_run(process, is_admitted=is_admitted)
+        is_admitted = may_talk(own, peer, has_talked=gate.admits_run(peer.run))
+        gate.judge_run(peer.run, is_admitted=is_admitted)
         # A clone has the ID of a member, but says nothing about that member.
         is_member = listed is not None and peer.address in listed.peer_urls
         if is_admitted:

@@ -86,7 +86,7 @@ def cause_of(state: DataState, files: FileState) -> Cause | None:
 
 
 def announced(state: DataState, files: FileState, *, has_raft: bool) -> str:
-    """Return ``PeerStatus.state``, which older releases and ``doctor`` read, too."""
+    """Return ``PeerStatus.state``, which release 0.3.0 and ``doctor`` read, too."""
     if state in WITH_RAFT:
         return status.RUNNING if has_raft else status.STARTING
     if files is FileState.BLANK:

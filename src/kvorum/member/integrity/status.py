@@ -2,7 +2,7 @@
 
 import hashlib
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, fields
 from enum import StrEnum
 from itertools import chain
 from typing import Any, Final, NamedTuple, TypeVar, final
@@ -11,7 +11,7 @@ from kvorum.base.go_json import json_text
 from kvorum.base.golang import MAX_UINT64
 from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.request_ids import is_self_chosen
-from kvorum.member.integrity.history import FIRST_TERM, LogMark, Marks
+from kvorum.member.integrity.history import LogMark, Marks
 
 STATUS_PATH: Final = "/members/standing"
 JOIN_PATH: Final = "/members/join"
@@ -23,7 +23,7 @@ RUNNING: Final = "running"
 RETIRED: Final = "retired"
 """The member has had data, but does not vote with it for now."""
 FOREIGN: Final = "foreign"
-"""A running member of etcd or of an older release, which only tells its cluster's ID and members."""
+"""A running member of etcd, or of 0.3.0 without self-repair. It only tells its cluster's ID and members."""
 
 
 class Promise(NamedTuple):
@@ -88,7 +88,7 @@ class PeerStatus:
     joins_as: int = 0
     """The random ID under which it would join. It also tells this process from others at its address."""
     run: int = 0
-    """A random number for each opening of the files. It is 0 for a release that compares no histories."""
+    """A random number for each opening of the files. A status that arrives without it is ignored."""
     admits: bool = False
     """Whether it has one of the flags, and so accepts requests to join."""
     calls: bool = False
@@ -286,26 +286,7 @@ class PeerStatus:
     @staticmethod
     def decode(body: bytes) -> "PeerStatus":
         """Read a message, and ignore the fields of later releases. Raises ValueError."""
-        status = _decode(PeerStatus, body)
-        return status if status.run else _of_older_release(status)
-
-
-def _of_older_release(status: PeerStatus) -> PeerStatus:
-    """Derive the fields that the first release with self-repair does not send.
-
-    Of such a member's history, only the term of one entry is known.
-    """
-    files = {BLANK: FileState.BLANK, RETIRED: FileState.DAMAGED}.get(status.state, FileState.INTACT)
-    return replace(
-        status,
-        files=files,
-        term=max(status.promise.term, status.last_term),
-        vote=status.promise.vote,
-        marks=(LogMark(status.committed, status.committed_term), LogMark(status.committed + 1)),
-        is_restored=status.state == RETIRED and status.last_term == FIRST_TERM,
-        # It keeps this list through a restore, which can bring the same IDs back.
-        returning={one: fork for one, fork in status.returning.items() if status.member(one) is None},
-    )
+        return _decode(PeerStatus, body)
 
 
 @final

@@ -4,7 +4,7 @@ Each member hashes its keys up to this member's revision. That alone misses a lo
 others then have the same keys up to that revision. So the revisions are compared, too: a member that answers
 from a log index between two of this member's must have a revision between those two.
 
-Members of etcd and of older releases have no digests, and only send the hash of their keys.
+Members of etcd have no digests, and only send the hash of their keys.
 """
 
 import asyncio
@@ -222,7 +222,6 @@ class PeerComparison:
             if len(voters.intersection(members)) > max(len(voters) // 2, 1):
                 if USERS not in parts and other_users.intersection(members):
                     parts += (USERS,)
-                # After a rollback, an earlier release looks for the parts after ", in the ".
                 wrong = f"its data differs from that of {names}, which agree, in the {' and '.join(parts)}"
                 return Agreement(len(equal) - 1, outvoted=wrong, parts=parts)
             texts.append(f"the data of {names} differs from this member's in the {' and '.join(parts)}")

@@ -1,7 +1,6 @@
 """The file ``member/scrub``: the schedule, and the verdict of the last comparison.
 
-Unlike in other small files, the checksum is a field of the JSON object. The first release with a scrubber
-ignores a file that is not plain JSON, so an outvoted member would otherwise serve its data after a rollback.
+Unlike in other small files, the checksum is a field of the JSON object, and release 0.3.0 expects it there.
 """
 
 import json

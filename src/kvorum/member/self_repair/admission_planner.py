@@ -58,7 +58,7 @@ def next_change(request: JoinRequest, view: LeaderView) -> Change:
             f"another process, {applicant.name}, responds at the new member's address {request.peer_urls[0]}"
         )
     old = _predecessors(request, view)
-    if doubt := missing_proof(applicant, view.own):  # an older release does not check that itself
+    if doubt := missing_proof(applicant, view.own):
         raise JoinRefusedError(f"{doubt}: it can join only without that data. {rejoin_member(request.name)}")
     abandoned = [one for one in view.own.members if _has_abandoned_join(view, one)]
     _check_turn(request, view, old + abandoned)

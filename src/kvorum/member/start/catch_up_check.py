@@ -9,8 +9,8 @@ A new member therefore writes the IDs of the members to a file, before it create
 campaign while it lacks one of them, and ends if it lacks one after it has caught up. The file stays
 until then, so a restart does not skip the check.
 
-The file has the IDs twice: in a line with a checksum, and then one in each line. Early releases know only
-the second form, which also serves if the first is damaged.
+The file has the IDs twice: in a line with a checksum, and then one in each line. The second form serves if
+the first is damaged or missing.
 """
 
 import re

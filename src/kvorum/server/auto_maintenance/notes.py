@@ -1,7 +1,7 @@
 """What members tell each other for automatic maintenance, at ``/members/care`` of their peer URLs.
 
-Every member of Kvorum answers, also without a flag. etcd and older releases lack the path, which counts as an
-empty note. Notes only decide whether and when a task acts. Raft's safety never depends on them.
+Every member of Kvorum answers, also without a flag. etcd lacks the path, which counts as an empty note.
+Notes only decide whether and when a task acts. Raft's safety never depends on them.
 """
 
 import asyncio

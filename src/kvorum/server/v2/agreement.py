@@ -16,8 +16,8 @@ which etcd 3.6 would panic.
 4. Each member with another tree saves the values that only it has, and copies the chosen tree. After step 3,
    this cannot lower its index.
 
-No step stores its progress, so a member that crashes begins again. Members of etcd and of older releases
-apply step 3, but are not compared.
+No step stores its progress, so a member that crashes begins again. Members of etcd apply step 3, but are
+not compared.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The migration to format 5 loses nothing, wherever it ends, and snapshots pass between formats 4 and 5."""
+"""The migration to format 5 loses nothing, wherever it ends."""
 
 import json
 import shutil
@@ -44,9 +44,9 @@ def is_migrated(member):
         return view.has_checksums
 
 
-def check_whole(member, value=b"last"):
+def check_whole(member):
     member.program = process.kvorum()
-    assert read(member.start()) == value
+    assert read(member.start()) == b"last"
     member.stop()
     assert is_migrated(member)
     assert not [name for name in names(database_of(member).parent) if name.startswith("tmp")]
@@ -64,19 +64,11 @@ def check_whole(member, value=b"last"):
         slow("migration_after_rename=eio"),
     ],
 )
-def test_after_an_interrupted_migration_the_last_release_has_all_data_or_refuses(old, failpoint, tmp_path):
+def test_an_interrupted_migration_leaves_one_of_the_formats_with_all_data(failpoint, tmp_path):
     with closing(unpack(LAST_OF_FORMAT_4, "own", tmp_path)) as member:
         assert not starts(member, failpoint)
-        member.program = old
-        if "after_rename" in failpoint:
-            assert not starts(member)
-            assert "has format 5, but this release of Kvorum reads only formats up to 4" in member.log_tail()
-            check_whole(member)
-        else:
-            assert read(member.start()) == b"last"
-            write(member, b"between")
-            member.kill()
-            check_whole(member, b"between")
+        assert is_migrated(member) == ("after_rename" in failpoint)
+        check_whole(member)
 
 
 def test_unsynced_commits_are_undone_and_the_hash_stays(old, tmp_path):
@@ -112,8 +104,8 @@ def test_the_tools_leave_an_older_format_as_it_is(tmp_path):
     assert not is_migrated(member)
 
 
-def test_snapshots_pass_between_the_formats_and_a_received_one_is_migrated(old, tmp_path):
-    with forming(tmp_path, [process.kvorum()], FLAGS) as cluster:
+def test_a_snapshot_that_was_received_in_format_4_is_migrated(old, tmp_path):
+    with forming(tmp_path, [old], FLAGS) as cluster:
         (first,) = cluster.members
         write(first, b"sent")
         first.wait_log("saved snapshot")
@@ -122,29 +114,13 @@ def test_snapshots_pass_between_the_formats_and_a_received_one_is_migrated(old, 
         assert not starts(second, "install_before_rename=kill")
         assert json.loads(first.wait_log("sent database snapshot"))["form"] == DIRECT_FORM
         first.stop()  # it cannot send another one
-        second.program = process.kvorum()
+        first.program = second.program = process.kvorum()
         second.start(wait=False).wait_log("Recovering from snapshot backend")
         second.wait_log("migrated the database")
         first.start()
         second.wait_ready()
         with Client(second.endpoint) as client:
             assert client.get(b"key0", serializable=True) == b"sent"
-
-
-def test_the_last_release_sends_a_snapshot(old, tmp_path):
-    with forming(tmp_path, [old], FLAGS) as cluster:
-        (first,) = cluster.members
-        write(first, b"sent")
-        first.wait_log("saved snapshot")
-        first.restart()
-        second = cluster.join(process.kvorum())
-        assert json.loads(first.wait_log("sent database snapshot"))["form"] == DIRECT_FORM
-        assert read(second) == b"sent"
-        cluster.check_equal()
-        assert cluster.client(first).hash().hash == cluster.client(second).hash().hash
-        second.stop()
-        assert is_migrated(second)
-        assert "migrating" not in second.log_tail(1000)
 
 
 @pytest.mark.slow
@@ -164,9 +140,6 @@ def test_too_little_space_is_named(old, tmp_path, mount):
         assert "the database is unchanged" in said
         assert not is_migrated(member)
         neighbour.unlink()
-        member.program = old
-        assert read(member.start()) == b"last"
-        member.stop()
         check_whole(member)
 
 

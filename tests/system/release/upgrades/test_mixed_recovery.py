@@ -11,23 +11,15 @@ from tests.diagnosis.conftest import doctor as doctor
 from tests.support import process
 from tests.support.waiting import wait_until
 from tests.system.cluster.conftest import form as form
-from tests.system.release.upgrades.old_releases import (
-    FIRST_WITH_HASHES,
-    LAST_OF_0_1,
-    LAST_RELEASE,
-    LAST_THAT_FOLLOWS,
-    release,
-)
+from tests.system.release.upgrades.old_releases import LAST_RELEASE, release
 from tests.system.repair.support import (
     FAST,
     JOIN,
     REPAIR,
     copy_of,
-    force,
     listing,
     read,
     started,
-    wait_removed,
     wait_voters,
     wipe,
 )
@@ -39,15 +31,10 @@ FORCE = "ETCD_FORCE_NEW_CLUSTER"
 CHART = (*JOIN, "--auto-repair=true", "--auto-remove-after=300s", "--initial-cluster-token=kvorum-peers")
 
 
-@pytest.fixture(scope="module", params=[FIRST_WITH_HASHES, LAST_THAT_FOLLOWS, LAST_OF_0_1, LAST_RELEASE])
-def old_release(request):
-    return release(request.param)
-
-
 @pytest.fixture(params=["m1 is upgraded", "the others are upgraded"])
-def programs(request, old_release):
+def programs(request):
     """Return the program of the first member, and that of the others."""
-    pair = process.kvorum(), old_release
+    pair = process.kvorum(), release(LAST_RELEASE)
     return pair if request.param == "m1 is upgraded" else pair[::-1]
 
 
@@ -83,62 +70,6 @@ def test_the_runbook_with_self_repair(form, programs, doctor):
         member.start(wait=False)
     after = wait_voters(cluster, survivor, 4, without=set(before.values()) - {before["m1"]})
     assert wait_voters(cluster, survivor.restart(), 4) == after
-    assert_all_have_the_data(cluster)
-
-
-@pytest.fixture(scope="module")
-def following_release():
-    """The last release whose members follow a survivor, or serve beside it if they have a quorum."""
-    return release(LAST_THAT_FOLLOWS)
-
-
-def force_beside_a_quorum(form, first, other):
-    """Return a cluster whose first member was forced while it could not reach the two others."""
-    cluster, _ = started(form, [first, other, other])
-    survivor, *others = cluster.members
-    survivor.stop()
-    wait_voters(cluster, others[0], 3)
-    for member in others:
-        member.pause()
-    force(survivor).wait_ready()
-    cluster.client(survivor).put(b"later", b"write")
-    for member in others:
-        member.resume()
-    return cluster
-
-
-def test_a_survivor_that_is_not_upgraded_stops_upgraded_members(form, following_release):
-    cluster = force_beside_a_quorum(form, following_release, process.kvorum())
-    survivor, *others = cluster.members
-    for member in others:
-        assert "m1 was started with --force-new-cluster" in wait_removed(member)
-    for member in others:
-        wait_removed(member.start(wait=False))
-        wipe(member)
-        assert read(cluster, member.start(), b"later") == b"write"
-    wait_voters(cluster, survivor, 3)
-
-
-def test_an_old_quorum_serves_beside_the_survivor_until_it_is_upgraded(form, following_release):
-    cluster = force_beside_a_quorum(form, process.kvorum(), following_release)
-    for member in cluster.members:
-        member.wait_log("2 histories exist")
-    assert [read(cluster, member, b"later") for member in cluster.members] == [b"write", None, None]
-    for member in cluster.members[1:]:
-        member.stop()
-        member.program = process.kvorum()
-        wait_removed(member.start(wait=False))
-
-
-def test_an_upgraded_survivor_refuses_an_old_member_until_its_directory_is_empty(form, following_release):
-    cluster, before = started(form, [process.kvorum(), following_release])
-    survivor, second = cluster.members
-    cluster.kill_all()
-    force(survivor).wait_ready()
-    assert "move its data directory away" in second.start(wait=False).wait_log("was forced without m2")
-    assert not (second.data_dir / "set-aside").exists()
-    wipe(second)
-    wait_voters(cluster, second.start(), 2, without=[before["m2"]])
     assert_all_have_the_data(cluster)
 
 

@@ -1,18 +1,11 @@
-"""Self-repair works between members of earlier releases and of this one."""
+"""Self-repair works between members of the previous release and of this one."""
 
 import pytest
 
 from tests.support import process
 from tests.support.clients.load import Load
 from tests.support.cluster import forming
-from tests.system.release.upgrades.old_releases import (
-    FIRST_WITH_HASHES,
-    FORMAT_5,
-    LAST_OF_0_1,
-    LAST_RELEASE,
-    LAST_THAT_FOLLOWS,
-    release,
-)
+from tests.system.release.upgrades.old_releases import LAST_RELEASE, release
 from tests.system.repair.support import REPAIR, flip, read, wait_replaced, wait_voters, wipe
 
 pytestmark = pytest.mark.long
@@ -24,12 +17,9 @@ def damage(member):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "commit", [FORMAT_5, FIRST_WITH_HASHES, LAST_THAT_FOLLOWS, LAST_OF_0_1, LAST_RELEASE]
-)
-def test_each_release_repairs_the_other_and_a_change_of_release_keeps_all_ids(commit, tmp_path):
+def test_each_release_repairs_the_other_and_a_change_of_release_keeps_all_ids(tmp_path):
     """The first member to change is the only one of its release, so the other release leads its repairs."""
-    old = release(commit)
+    old = release(LAST_RELEASE)
     with forming(tmp_path, [old] * 3, REPAIR) as cluster:
         ids = wait_voters(cluster, cluster.members[0], 3)
         cluster.client(cluster.members[0]).put(b"account", b"amount=1000")

@@ -35,8 +35,8 @@ from tests.system.release.upgrades.old_releases import (
 pytestmark = pytest.mark.long
 
 
-def check_upgraded(member, value=b"last"):
-    assert read(member) == value
+def check_upgraded(member):
+    assert read(member) == b"last"
     assert names(member.data_dir.parent) <= {"data", "log"}
     assert names(member.data_dir) == {"member"}
     saving = {"history.tmp", "peers.tmp", "revision-clock.tmp", "revision-times.tmp"}  # the member runs
@@ -113,25 +113,6 @@ def test_an_upgrade_can_end_at_every_step(layout, removed, action, tmp_path):
     assert step > 2
 
 
-@pytest.mark.slow
-def test_the_last_release_can_be_started_at_every_step(tmp_path):
-    """It refuses to start, or has all data, and then its writes are kept."""
-    old, outcomes = release(FORMAT_2), []
-    for step in itertools.count(1):
-        with closing(unpack(FORMAT_2, "taken-over-wal-dir", tmp_path / str(step))) as member:
-            if starts(member, f"conversion_after_step=kill@{step}"):
-                break
-            member.program = old
-            outcomes.append(starts(member))
-            if outcomes[-1]:
-                assert read(member) == b"last"
-                write(member, b"between")
-                member.stop()
-            member.program = process.kvorum()
-            check_upgraded(member.start(), b"between" if outcomes[-1] else b"last")
-    assert (outcomes[0], outcomes[-1]) == (True, False)
-
-
 def test_an_upgrade_does_not_choose_between_two_histories(tmp_path):
     with closing(unpack(FORMAT_2, "taken-over", tmp_path)) as member:
         member.program = process.etcd()
@@ -184,50 +165,32 @@ def test_a_newer_format_is_refused(kvorum, tmp_path, capsys):
     assert contents(data) == files
 
 
-def test_a_killed_member_goes_back_to_format_2_and_is_upgraded_again(tmp_path):
-    """That release ignores the record of the last synced commit, which must not undo its writes."""
-    with closing(unpack(FORMAT_3, "own", tmp_path / "member")) as member:
-        member.program = release(LAST_OF_FORMAT_4)
-        member.start().kill()
-        (member.data_dir / "member/snap/db").rename(member.data_dir / "member/snap/kvorum.lmdb")
-        member.program = release(FORMAT_2)
-        write(member.start(), b"between")
-        member.stop()
-        member.program = process.kvorum()
-        check_upgraded(member.start(), b"between")
-
-
-@pytest.mark.slow
-def test_format_2_does_not_serve_a_renamed_file_of_format_5(tmp_path):
-    """That rename was the way back from the formats 3 and 4."""
-    with closing(unpack(FORMAT_3, "own", tmp_path / "member")) as member:
-        member.start().stop()
-        (member.data_dir / "member/snap/db").rename(member.data_dir / "member/snap/kvorum.lmdb")
-        member.program = release(FORMAT_2)
-        assert not starts(member)
-        member.program = process.kvorum()
-        check_upgraded(member.start())
-
-
-@pytest.mark.parametrize("commit", [slow(FORMAT_2), slow(FORMAT_4), LAST_OF_FORMAT_4])
-def test_a_rolling_upgrade_under_load_and_the_way_back(commit, tmp_path):
-    old = release(commit)
+def test_a_rolling_upgrade_under_load_and_the_way_back(tmp_path):
+    old = release(LAST_RELEASE)
     with forming(tmp_path, [old] * 3, (*LOOSE, "--snapshot-count=50")) as cluster:
         write(cluster.members[0], b"before")
         with Load(cluster, 1, workers=2).running(0.02) as load:
-            for member in cluster.members:
+            for program, member in itertools.product((process.kvorum(), old), cluster.members):
                 member.stop()
-                member.program = process.kvorum()
+                member.program = program
                 member.start()
                 load.wait_acknowledged(20)
-            member.stop()
-            member.program = old
-            assert ("not a bbolt file" if commit == FORMAT_2 else "has format 5, but") in refusal(member)
-            cluster.remove(member)
-            cluster.join(old)
-            load.wait_acknowledged(20)
         for member in cluster.members:
             cluster.forget(member)
         cluster.check_equal()
         load.check()
         assert [read(member) for member in cluster.members] == [b"before"] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("commit", [FORMAT_2, LAST_OF_FORMAT_4, RELEASE_0_2])
+def test_the_members_of_an_older_release_are_upgraded_together(commit, tmp_path):
+    with forming(tmp_path, [release(commit)] * 3, (*LOOSE, "--snapshot-count=10")) as cluster:
+        write(cluster.members[0], b"before")
+        for member in cluster.members:
+            member.stop()
+            member.program = process.kvorum()
+            cluster.forget(member)
+        cluster.restart_all()
+        assert [read(member) for member in cluster.members] == [b"before"] * 3
+        cluster.check_equal()

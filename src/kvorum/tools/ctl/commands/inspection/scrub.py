@@ -15,7 +15,7 @@ from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
 
-_NO_SCRUBBER: Final = "it runs etcd or an older release of Kvorum, which has no scrubber"
+_NO_SCRUBBER: Final = "it runs etcd, which has no scrubber"
 _COLUMNS: Final = ("endpoint", "name", "result", "records", "log_files", "equal_members")
 
 
