@@ -184,14 +184,14 @@ def choose(timelines: Sequence[ArchivedTimeline], target: Target) -> ArchivedTim
     The newest timeline is never preferred. After the loss of its disks, a cluster may have started empty.
     For a time, each timeline that had begun counts, because an idle cluster uploads nothing.
     """
-    rivals = [
-        timeline
-        for timeline in timelines
-        if len(timelines) == 1
-        or not any(target)
-        or timeline.span_at(target)
-        or (target.time_ms and names.has_begun(timeline.files.name, target.time_ms))
-    ]
+
+    def may_have_target(timeline: ArchivedTimeline) -> bool:
+        if timeline.span_at(target):
+            return True
+        return bool(target.time_ms) and names.has_begun(timeline.files.name, target.time_ms)
+
+    is_only_one, wants_newest_state = len(timelines) == 1, not any(target)
+    rivals = [one for one in timelines if is_only_one or wants_newest_state or may_have_target(one)]
     if len(rivals) > 1:
         listed = "".join(f"\n  {timeline.files.url}  (up to {timeline.end})" for timeline in rivals)
         raise ArchiveError(f"several timelines have {target}; give the URL of one:{listed}")

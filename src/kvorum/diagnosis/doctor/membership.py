@@ -165,7 +165,9 @@ class Membership:
         name, urls, peer_urls = name_of(one), ", ".join(one.member.client_urls), one.member.peer_urls
         level: Level = "action" if len(self._facts.members) > 1 else "warning"
         has_only_local = is_local(*one.member.client_urls)
-        is_near = bool(one.seen_as_peer and one.seen_as_peer.sign.shows_process)
+        peer_url_responds = bool(one.seen_as_peer and one.seen_as_peer.sign.shows_process)
+        client_host_responds = bool(seen and seen.sign in _HOST_ANSWERS and not has_only_local)
+        is_host_reachable = peer_url_responds or client_host_responds
         # A URL that several members share is a load balancer, unless it names the host of one of them.
         sharing = [at for at in self._facts.members if at.member.client_urls == one.member.client_urls]
         is_copied = any(hosts_of(*one.member.client_urls) & hosts_of(*at.member.peer_urls) for at in sharing)
@@ -173,7 +175,7 @@ class Membership:
         if urls and has_only_local and not is_local(*peer_urls, one.endpoint):
             summary = f"{name} advertises only {urls}, which other hosts cannot use"
             yield Trouble(level, "client-urls", name, summary, f"Its peer URL is {peer_urls[0]}.", _ADVERTISE)
-        elif seen and not is_balanced and (is_near or (seen.sign in _HOST_ANSWERS and not has_only_local)):
+        elif seen and not is_balanced and is_host_reachable:
             if seen.sign not in _HOST_ANSWERS and is_local(*self._facts.given.verified):
                 level = "warning"  # the names of containers are often unknown where their ports are published
             summary = f"{name} runs, but its advertised URL fails: {seen.sign.words.format(urls)}"
