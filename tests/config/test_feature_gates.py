@@ -9,7 +9,7 @@ from kvorum.config.flag_support import GATES_WITHOUT_EFFECT
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config, ConfigError
 from kvorum.config.sources import load
-from kvorum.member.start.local_address import choose_local_address
+from kvorum.member.start.advertised_urls import choose_local_address
 from kvorum.telemetry.logging import Logger
 from tests.api.http.test_endpoints import ask
 from tests.support import process

@@ -108,7 +108,7 @@ def test_a_restarted_follower_knows_the_kind_of_its_leader_with_the_first_messag
             reader.stop()
         if not by_stream:
             transport: Any = leader.require().peers.connections
-            urls = transport.urls_of(restarted.id)
+            urls = leader.require().node.cluster.members[restarted.id].peer_urls
             transport.remove_peer(restarted.id)
             transport.add_remote(restarted.id, urls)
         restarted.start()

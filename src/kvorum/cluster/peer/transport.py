@@ -23,8 +23,7 @@ from kvorum.cluster.peer.interfaces import LocalMember, SnapshotToSend
 from kvorum.cluster.peer.link_state import encode_report
 from kvorum.cluster.peer.metrics import PeerMetrics
 from kvorum.cluster.peer.peer import Peer, Remote
-from kvorum.cluster.peer.peer_context import Link
-from kvorum.cluster.peer.status import PeerActivity, UrlPicker
+from kvorum.cluster.peer.peer_context import Link, PeerActivity, UrlPicker
 from kvorum.net.host_names import Connect, connect
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
@@ -200,11 +199,6 @@ class PeerTransport:
         """Return whether a member applies v2 requests from the log, or None if it has not connected yet."""
         sender = self._peers.get(member_id) or self._remotes.get(member_id)
         return None if sender is None else sender.applies_v2
-
-    def urls_of(self, member_id: int) -> list[str]:
-        """Return the URLs of a peer or of a sender that is not in the member list yet, if it is known."""
-        sender = self._peers.get(member_id) or self._remotes.get(member_id)
-        return [] if sender is None else [str(url) for url in sender.link.picker.urls]
 
     def has_old_tokens(self) -> bool:
         """Return whether a connected member numbers simple tokens as etcd did up to 3.5.2."""

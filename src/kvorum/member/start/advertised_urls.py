@@ -1,12 +1,13 @@
-"""Checks that a member's advertised peer URLs match those in ``--initial-cluster``.
+"""A member's advertised peer URLs: their check against ``--initial-cluster``, and its local address.
 
-Both may name the same address differently, so URLs that differ are resolved first. A name that doesn't
+Both flags may name the same address differently, so URLs that differ are resolved first. A name that doesn't
 resolve is retried for a while, because its DNS record may be created together with the member. Equal URLs are
 not resolved. etcd resolves these, too, and doesn't start without an answer. Source: etcd
 ``server/config/config.go`` (advertiseMatchesCluster), ``pkg/netutil``.
 """
 
 import asyncio
+import ipaddress
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -100,3 +101,26 @@ async def resolve(url: Url) -> Url:
     found = await host_names.addresses(url.host, int(url.port))
     host, port = found[0][4][:2]
     return Url(url.scheme, join_host_port(host, port))
+
+
+def choose_local_address(config: Config, log: Logger) -> str:
+    """Return the first IP address among the advertised peer URLs that other machines can reach.
+
+    Returns an empty string without the feature gate ``SetMemberLocalAddr`` or such an address. Connections to
+    other members then come from the address that the kernel prefers, and a member with a certificate for
+    another one is refused. Source of behaviour: etcd ``embed.Config.InferLocalAddr``.
+    """
+    if not config.features.is_enabled("SetMemberLocalAddr"):
+        return ""
+    urls = {"advertise-peer-urls": [str(url) for url in config.advertise_peer_urls]}
+    log.info("searching for a suitable member local address in AdvertisePeerURLs", urls)
+    for url in config.advertise_peer_urls:
+        try:
+            address = ipaddress.ip_address("" if url.is_unix else url.host)
+        except ValueError:
+            continue  # a name
+        if not address.is_loopback and not address.is_unspecified:
+            log.info("setting member local address", {"LocalAddr": str(address)})
+            return str(address)
+    log.warn("unable to set a member local address due to lack of suitable local addresses", urls)
+    return ""

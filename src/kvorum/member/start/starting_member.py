@@ -12,7 +12,7 @@ from kvorum.member.ports import Ports, advertise_bound_ports
 from kvorum.member.security import Security
 from kvorum.member.services import Services
 from kvorum.member.serving.audit_log import close_audit_log, open_audit_log
-from kvorum.member.start.local_address import choose_local_address
+from kvorum.member.start.advertised_urls import choose_local_address
 from kvorum.member.tokens import Tokens
 from kvorum.runtime.system.build import COMMIT
 from kvorum.storage.wal import segments
