@@ -35,8 +35,8 @@ from tests.system.release.upgrades.old_releases import (
 pytestmark = pytest.mark.long
 
 
-def check_upgraded(member):
-    assert read(member) == b"last"
+def check_upgraded(member, value=b"last"):
+    assert read(member) == value
     assert names(member.data_dir.parent) <= {"data", "log"}
     assert names(member.data_dir) == {"member"}
     saving = {"history.tmp", "peers.tmp", "revision-clock.tmp", "revision-times.tmp"}  # the member runs
@@ -163,6 +163,19 @@ def test_a_newer_format_is_refused(kvorum, tmp_path, capsys):
         assert main(list(map(str, words))) == 1
         assert reason in capsys.readouterr().err
     assert contents(data) == files
+
+
+def test_a_killed_member_goes_back_to_format_2_and_is_upgraded_again(tmp_path):
+    """That release ignores the record of the last synced commit, which must not undo its writes."""
+    with closing(unpack(FORMAT_3, "own", tmp_path / "member")) as member:
+        member.program = release(LAST_OF_FORMAT_4)
+        member.start().kill()
+        (member.data_dir / "member/snap/db").rename(member.data_dir / "member/snap/kvorum.lmdb")
+        member.program = release(FORMAT_2)
+        write(member.start(), b"between")
+        member.stop()
+        member.program = process.kvorum()
+        check_upgraded(member.start(), b"between")
 
 
 def test_a_rolling_upgrade_under_load_and_the_way_back(tmp_path):
