@@ -8,7 +8,9 @@ from contextlib import nullcontext
 from typing import Final, final
 
 from kvorum.base.urls import Url, parse_url
-from kvorum.cluster.peer.transport import MemberIdentity, PeerTransport, SnapshotToSend
+from kvorum.cluster.peer.headers import MemberIdentity
+from kvorum.cluster.peer.interfaces import SnapshotToSend
+from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.net.grpc.server import GrpcOptions, GrpcServer
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener

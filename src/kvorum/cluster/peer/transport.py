@@ -19,7 +19,7 @@ from kvorum.cluster.peer.codec import EntryFrames, status_heartbeat
 from kvorum.cluster.peer.gate import PeerGate
 from kvorum.cluster.peer.handlers import RaftHandlers
 from kvorum.cluster.peer.headers import MemberIdentity
-from kvorum.cluster.peer.interfaces import LocalMember, SnapshotToSend
+from kvorum.cluster.peer.interfaces import LocalMember
 from kvorum.cluster.peer.link_state import encode_report
 from kvorum.cluster.peer.metrics import PeerMetrics
 from kvorum.cluster.peer.peer import Peer, Remote
@@ -37,8 +37,6 @@ from kvorum.telemetry.logging import Logger, hex_id
 PEER_REMOTES: Final = 64
 """Unknown members that contacted this one (``X-PeerURLs``). Any request may name one, so the oldest is
 evicted when there are more (etcd: no bound)."""
-
-__all__ = ["MemberIdentity", "SnapshotToSend", "PeerTransport", "LocalMember"]
 
 
 @final
