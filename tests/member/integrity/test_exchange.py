@@ -1,6 +1,7 @@
 """How often members exchange their statuses."""
 
 import asyncio
+import json
 from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
@@ -8,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvorum.member.integrity.exchange import StatusExchange
+from kvorum.member.integrity.status import FOREIGN
 from tests.member.integrity.test_planner import runs, url
 from tests.member.test_idle_cost import Counting
 
@@ -128,3 +130,18 @@ def test_a_check_waits_only_once_for_a_peer_that_hangs():
     assert network.requests == 1
     network.hanging.clear()
     assert not asyncio.run(survey()).silent
+
+
+def test_a_status_without_a_run_is_never_evidence():
+    """Early builds send one. It lacks most fields, whose defaults would claim intact files."""
+    network = Network()
+    early = network.statuses[url("b")] = replace(network.statuses[url("b")], run=0)
+    network.exchanges[url("a")].answer(SimpleNamespace(body=early.encode()))
+    assert not network.heard
+
+    async def members(*_arguments, **_options):
+        body = json.dumps([member.fields() for member in early.members]).encode()
+        return SimpleNamespace(body=body, header=lambda _name: f"{early.cluster_id:x}")
+
+    network.get = members
+    assert asyncio.run(network.exchanges[url("a")].ask([url("b")])).state == FOREIGN
