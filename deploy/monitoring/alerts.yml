@@ -108,7 +108,7 @@ groups:
           summary: "Live data is filling the quota of {{ $labels.instance }}; kvorumctl doctor names the largest prefix."
 
       - alert: KvorumQuotaUseHigh
-        # Members of earlier releases have only the second metric.
+        # In a mixed cluster, members of etcd have only the second metric.
         expr: |
           (kvorum_quota_used_bytes{job=~"kvorum.*"} or etcd_mvcc_db_total_size_in_use_in_bytes{job=~"kvorum.*"})
           / (etcd_server_quota_backend_bytes{job=~"kvorum.*"} > 0) > 0.8
