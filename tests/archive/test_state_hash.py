@@ -31,8 +31,8 @@ def test_writes_and_compactions_between_the_steps_do_not_change_the_hash(tmp_pat
             if not number % 50:
                 next(steps)
         store.compact(store.revision)
-        store.compaction_step(60, time.monotonic)
-        store.compaction_step(60, time.monotonic)
+        store.compactions.step(60, time.monotonic)
+        store.compactions.step(60, time.monotonic)
         store.commit()
         assert finish(steps) == before
         after = finish(hash_state(store))

@@ -72,6 +72,6 @@ def test_a_walk_continues_after_a_compaction_within_a_history(store):
     walk = SizeWalk(store, b"b", b"c")
     assert not walk.step().keys
     store.compact(store.revision)
-    store.compact_now()
+    store.compactions.finish()
     last = walk.step()
     assert (last.keys, last.versions, walk.is_done) == ([b"b"], [1], True)

@@ -183,7 +183,7 @@ def meta_pages(root: Path) -> bytes:
 def is_previous_commit(root: Path) -> bool:
     """Return whether a lost meta page has led to an earlier state, to which the log adds the rest."""
     with start(root) as parts:
-        index = parts.store.consistent_index
+        index = parts.store.applied.index
         parts.store.check_invariants()
         return parts.snapshot_index <= index < parts.raft.last_index
 

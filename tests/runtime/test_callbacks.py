@@ -138,13 +138,13 @@ def test_a_client_disconnects_while_its_hash_is_computed(inside: Inside) -> None
     async def hang_up() -> None:
         connection = http.client.HTTPConnection(inside.member._ports.peer_urls[0].address, timeout=20)
         connection.request("GET", "/members/hashkv", json.dumps({"revision": store.revision}))
-        while not store.pinned_revisions:  # noqa: ASYNC110  # it may end within a few milliseconds
+        while not store.compactions.pins:  # noqa: ASYNC110  # it may end within a few milliseconds
             await asyncio.sleep(0)
         connection.close()
 
     before = finished.count
     inside.run(hang_up())
-    wait_until(lambda: not inside.call(lambda: bool(store.pinned_revisions)), "the end of the hash")
+    wait_until(lambda: not inside.call(lambda: bool(store.compactions.pins)), "the end of the hash")
     assert finished.count == before
     serves(inside)
 

@@ -20,6 +20,6 @@ def test_entries_out_of_order_are_not_applied(tmp_path: Path, offsets, invariant
         applied = position.applied_index
         with pytest.raises(AssertionError, match=invariant):
             running.driver.apply([Entry(position.term, applied + offset) for offset in offsets])
-        assert position.applied_index == running.node.store.consistent_index == applied
+        assert position.applied_index == running.node.store.applied.index == applied
 
     simulate(scenario, tmp_path, members=1)

@@ -43,7 +43,7 @@ async def turns(store: Store) -> list[int]:
     running = []
     for _ in range(6):
         await asyncio.sleep(0)
-        running.append(sum(store.pinned_revisions.values()))
+        running.append(sum(store.compactions.pins.values()))
     return running
 
 
@@ -55,7 +55,10 @@ def test_a_physical_compaction_is_answered_once_it_is_complete(inside: Inside, c
     last = fill(inside)
     client.compact(last, physical=True)
     store = inside.node.store
-    assert inside.call(lambda: (store.compacting, store.finished_compact_revision)) == (False, last)
+    assert inside.call(lambda: (store.compactions.is_pending, store.compactions.finished_revision)) == (
+        False,
+        last,
+    )
     assert inside.call(lambda: count(store)) == 1
 
 
@@ -71,7 +74,7 @@ def test_the_hash_of_a_compacted_revision_is_from_before_the_compaction(
 
 def test_a_hash_at_a_negative_revision_does_not_affect_compaction(inside: Inside, client: Client) -> None:
     assert client.hash_kv(-1).hash == client.hash_kv(-(1 << 63)).hash
-    assert inside.call(lambda: inside.node.store.pinned_revisions) == {}
+    assert inside.call(lambda: inside.node.store.compactions.pins) == {}
     client.compact(fill(inside), physical=True)
 
 
@@ -88,7 +91,7 @@ def test_a_hash_stops_when_its_call_is_cancelled(inside: Inside) -> None:
         return max(running)
 
     assert inside.run(hang_up()) == 1, "one at a time"
-    assert inside.call(lambda: store.pinned_revisions) == {}
+    assert inside.call(lambda: store.compactions.pins) == {}
 
 
 @pytest.mark.long
@@ -96,12 +99,12 @@ def test_only_a_hash_of_the_backend_waits_for_a_compaction(inside: Inside) -> No
     last, hashes = fill(inside), inside.node.background_jobs.hashes
     inside.call(lambda: inside.node.store.compact(last))
     assert inside.run(hashes.hash_kv(0)).compact_revision == last
-    assert inside.call(lambda: inside.node.store.finished_compact_revision) < last
+    assert inside.call(lambda: inside.node.store.compactions.finished_revision) < last
 
     async def hash_during_the_compaction() -> int:
         inside.node.background_jobs.compact()
         await hashes.hash_backend(None)
-        return inside.node.store.finished_compact_revision
+        return inside.node.store.compactions.finished_revision
 
     assert inside.run(hash_during_the_compaction()) == last
 

@@ -322,7 +322,7 @@ def test_ranges_of_a_write_transaction_end_with_its_call(inside: Inside) -> None
     body = pb.TxnRequest(success=[*9 * [nested], op_put(b"x", b"last")]).SerializeToString()
     with Client(inside.endpoint) as client:
         fill(client)
-        node, before = inside.node, inside.node.store.ranges
+        node, before = inside.node, inside.node.store.counters.ranges
 
         async def time_out_after_the_first_ranges() -> None:
             node.proposer.propose(request_numbers.TXN, body, lambda result: None)
@@ -333,7 +333,7 @@ def test_ranges_of_a_write_transaction_end_with_its_call(inside: Inside) -> None
 
         inside.run(time_out_after_the_first_ranges())
         assert client.range(b"x").kvs[0].value == b"last"
-        assert 2 < node.store.ranges - before < 20
+        assert 2 < node.store.counters.ranges - before < 20
         client.delete(b"k", b"y")
 
 

@@ -103,6 +103,6 @@ def test_a_compaction_that_the_leader_had_not_finished(tmp_path: Path) -> None:
         with closing(store.hash_kv_job(0)):  # a running hash delays the compaction
             await propose(leader, request_numbers.COMPACTION, CompactionRequest(revision=store.revision))
             await install_snapshot(leader, follower)
-        assert follower.require().node.store.finished_compact_revision == store.revision
+        assert follower.require().node.store.compactions.finished_revision == store.revision
 
     simulate(scenario, tmp_path)

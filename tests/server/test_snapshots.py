@@ -102,8 +102,8 @@ def test_a_leaders_snapshot_arrives_while_the_members_own_is_being_saved(tmp_pat
         conf_state=VOTERS,
     )
     store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
-    store.conf_state = encode_conf_state(VOTERS)
-    store.consistent_index, store.term = 10, 1
+    store.applied.conf_state = encode_conf_state(VOTERS)
+    store.applied.index, store.applied.term = 10, 1
     markers: list[Callable[[], None]] = []
     files = Files()
     snapshots = snapshots_of(raft, store, files, markers)
@@ -129,7 +129,7 @@ def test_a_leaders_snapshot_arrives_while_the_members_own_is_being_saved(tmp_pat
 def test_a_member_is_alone(tmp_path: Path, members: ConfState, alone: bool) -> None:
     raft = RawNode(RaftConfig(1, lambda n: 0), conf_state=members)
     store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
-    store.conf_state = encode_conf_state(members)
+    store.applied.conf_state = encode_conf_state(members)
     assert snapshots_of(raft, store, Files()).is_alone() is alone
     store.close()
 
@@ -164,8 +164,8 @@ def test_the_log_is_kept_during_a_transfer_unless_it_is_too_large(
         RaftConfig(1, lambda n: 0), hard_state=state, entries=log, applied=entries, conf_state=VOTERS
     )
     store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
-    store.conf_state = encode_conf_state(VOTERS)
-    store.consistent_index, store.term = entries, 1
+    store.applied.conf_state = encode_conf_state(VOTERS)
+    store.applied.index, store.applied.term = entries, 1
     markers: list[Callable[[], None]] = []
     snapshots = snapshots_of(raft, store, Files(), markers, in_flight=True)
     snapshots.new_bytes = entries * 100_000

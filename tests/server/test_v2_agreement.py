@@ -195,7 +195,7 @@ def test_an_outdated_announcement_has_no_effect(tmp_path):
         first = cluster.members[0]
         node, index = first.require().node, v2(first).index
         for lead in (0, 2):
-            body = announcement(index + lead, node.store.consistent_index, of_majority=True).encode()
+            body = announcement(index + lead, node.store.applied.index, of_majority=True).encode()
             first.process.run(lambda body=body: node.proposer.propose(V2, body, lambda _: None))
         await asyncio.sleep(1)
         assert [state(member)[0] for member in cluster.members] == [index] * 3

@@ -49,7 +49,7 @@ def _replay(log: Path, database: Path, max_learners: int, compare: bool) -> bool
         try:
             found = read_start(log, Path(directory))
             metadata, entries = Metadata.FromString(found.metadata or b""), found.entries
-            if not entries or entries[0].index != 1 or entries[-1].index < there.consistent_index:
+            if not entries or entries[0].index != 1 or entries[-1].index < there.applied.index:
                 return False
             ids = {
                 "cluster_id": metadata.ClusterID,
@@ -57,7 +57,7 @@ def _replay(log: Path, database: Path, max_learners: int, compare: bool) -> bool
                 "max_learners": max_learners,
             }
             replica = Replica(again, silent_log(), **ids)
-            replica.apply(entry for entry in entries if entry.index <= there.consistent_index)
+            replica.apply(entry for entry in entries if entry.index <= there.applied.index)
             replica.check_invariants()
             assert not compare or replica.digest() == Replica(there, silent_log(), **ids).digest()
         finally:

@@ -46,7 +46,7 @@ class _Job:
         self._member: Final = f"{member_id:x}"
         self._count = 0
         self._generation: Final = store.generation
-        self._position: Final = backlog.newest if backlog.last == store.consistent_index else None
+        self._position: Final = backlog.newest if backlog.last == store.applied.index else None
         self._has_v2: Final = Records(store).load_lacks_after() is None
         self._steps: Final = hash_state(store)
         self.result: LiveHash | Exception | None = None

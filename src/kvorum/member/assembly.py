@@ -111,7 +111,7 @@ class _Parts:
         self.problems: Final = Problems(log, timers.time)
         self.damage: Final = Damage(self.problems, host.integrity)
         self.position: Final = MemberPosition(
-            opened.member_id, opened.raft, store.consistent_index, timers.time(), host.integrity
+            opened.member_id, opened.raft, store.applied.index, timers.time(), host.integrity
         )
         self.ready: Final = self._ready_loop()
         store.backend.file.on_damage = self._damage_found
@@ -368,7 +368,7 @@ class _ReconfigureHost:
     stop_after_removal: Callable[[], None]
 
     def set_conf_state(self, encoded: bytes) -> None:
-        self.store.conf_state = encoded
+        self.store.applied.conf_state = encoded
 
     def make_durable(self, done: Callable[[], None]) -> None:
         self.store.commit()

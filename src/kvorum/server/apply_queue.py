@@ -136,8 +136,8 @@ class ApplyQueue:
                 break
             entry = waiting.popleft()
             self._pool.used -= len(entry.data)
-            last_term = store.term
-            store.consistent_index, store.term = entry.index, entry.term
+            last_term = store.applied.term
+            store.applied.index, store.applied.term = entry.index, entry.term
             if entry.type == ENTRY_NORMAL and entry.data:
                 number, body, parsed, identity = proposals.begin_applying(entry.data)
                 if number != times.number:
@@ -169,7 +169,7 @@ class ApplyQueue:
     def _begin_term(self) -> None:
         """Start the leases' expiry if the entry just applied is the first of this member's term as leader."""
         position = self._position
-        if position.is_leader and position.begun_term < self._store.term == position.term:
+        if position.is_leader and position.begun_term < self._store.applied.term == position.term:
             position.begun_term = position.term
             self._leases.begin_term()
             for listener in position.when_term_begins:
@@ -221,7 +221,7 @@ class ApplyQueue:
 
     def _check_batch(self, index: int) -> None:
         """Assert that Raft, the store and the watch hub agree after a batch."""
-        assert index == self._store.consistent_index, "the store has exactly the applied entries"
+        assert index == self._store.applied.index, "the store has exactly the applied entries"
         assert index <= self._raft.commit, "only committed entries are applied"
         assert self._watch_hub.revision == self._store.revision, "the watch hub has every revision"
         assert not self._store.paused, "only a long entry pauses the store"
@@ -236,7 +236,7 @@ class ApplyQueue:
             listener(index)
         self._raft.applied_to(index)
         self._store.commit_if_due(self._timers.time())
-        if self._store.compacting:
+        if self._store.compactions.is_pending:
             self._background_jobs.compact()
         self._snapshots.after_apply(index)
         if failpoint.enabled:

@@ -81,7 +81,7 @@ class Auth:
             self.tokens,
             leases,
             revision=lambda: store.revision,
-            index=lambda: store.consistent_index,
+            index=lambda: store.applied.index,
             hash_password=hash_in_steps,
             log=log,
         )

@@ -186,9 +186,9 @@ class Driver:
         self._apply_queue.discard()
         store = node.store
         loaded = self.snapshots.install(snapshot)
-        assert store.consistent_index <= metadata.index, "the database is newer than its snapshot"
-        store.consistent_index, store.term = metadata.index, metadata.term
-        store.conf_state = encode_conf_state(metadata.conf_state)
+        assert store.applied.index <= metadata.index, "the database is newer than its snapshot"
+        store.applied.index, store.applied.term = metadata.index, metadata.term
+        store.applied.conf_state = encode_conf_state(metadata.conf_state)
         self.position.applied_index, self.position.term = metadata.index, self._raft.term
         node.cluster.recover(store)
         node.cluster.report_recovered()

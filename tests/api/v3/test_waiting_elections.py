@@ -71,11 +71,11 @@ def test_observers_do_not_keep_what_they_have_sent(client: Client, key: bytes, v
 def test_observers_share_what_they_cannot_send(inside: Inside, client: Client, raw: RawClient) -> None:
     client.put(b"k/1", LONG)
     request = prefixed(LeaderRequest(name=b"k").SerializeToString())
-    before = inside.call(lambda: inside.node.store.ranges)
+    before = inside.call(lambda: inside.node.store.counters.ranges)
     with few_copies():
         for _ in range(CALLS):
             raw.request("/v3electionpb.Election/Observe", request)
-        wait_until(lambda: inside.call(lambda: inside.node.store.ranges) >= before + CALLS)
+        wait_until(lambda: inside.call(lambda: inside.node.store.counters.ranges) >= before + CALLS)
         client.get(b"later")
 
 

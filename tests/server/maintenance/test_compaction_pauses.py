@@ -67,7 +67,7 @@ def compact(store: Store) -> Iterator[float]:
 def test_an_idle_member_pauses_once_for_each_batch(store: Store) -> None:
     """The compaction visits each change, and deletes nearly each one."""
     assert sum(compact(store)) == pytest.approx(2 * CHANGES / BATCH * INTERVAL, rel=0.1)
-    assert not store.compacting
+    assert not store.compactions.is_pending
 
 
 @pytest.mark.parametrize("writes", [False, True])
@@ -85,6 +85,6 @@ def test_clients_get_a_whole_pause_after_each_slice(store: Store, writes: bool) 
 
 
 def test_a_compaction_that_has_to_wait_does_not_spin(store: Store) -> None:
-    store.hold_compactions()
+    store.compactions.hold()
     pauses = compact(store)
     assert [next(pauses) for _ in range(3)] == [INTERVAL] * 3

@@ -48,8 +48,8 @@ def client(inside):
 
 def write_until_compacted(inside, client, size=QUOTA // 20):
     """Return the number of puts. They fail if the compaction is held back."""
-    finished, puts = inside.node.store.finished_compact_revision, 0
-    while inside.node.store.finished_compact_revision == finished:
+    finished, puts = inside.node.store.compactions.finished_revision, 0
+    while inside.node.store.compactions.finished_revision == finished:
         client.put(b"hot", bytes(size))
         puts += 1
     return puts
@@ -61,7 +61,7 @@ def problems(inside):
 
 def begin_hash(inside, coroutine):
     running = asyncio.run_coroutine_threadsafe(coroutine, inside.loop)
-    wait_until(lambda: bool(inside.node.store.pinned_revisions))
+    wait_until(lambda: bool(inside.node.store.compactions.pins))
     return running
 
 
@@ -137,7 +137,7 @@ def test_a_job_gives_way_early_and_at_once_if_writes_cannot_wait(tmp_path, monke
         client.compact(store.revision)
         wait_until(lambda: jobs.precedence._urgent_bytes > 0)
         client.put(b"hot", bytes(QUOTA // 4))
-        wait_until(lambda: not store.compacting)
+        wait_until(lambda: not store.compactions.is_pending)
         client.put(b"hot", bytes(QUOTA // 4))
         hashing.cancel()
 
@@ -197,7 +197,7 @@ def test_a_compaction_that_gives_up_its_hash_leaves_the_same_records(tmp_path, s
         dice = random.Random(steps)
         with closing(Store.open(str(tmp_path / f"db-{skips}"), clock=lambda: 0.0)) as store:
             for _ in range(2):
-                store.compact_now()
+                store.compactions.finish()
                 for _ in range(2000):
                     key = b"%d" % dice.randrange(1500)
                     with store.write() as txn:
@@ -205,11 +205,11 @@ def test_a_compaction_that_gives_up_its_hash_leaves_the_same_records(tmp_path, s
                 store.compact(store.revision - 100)
             if skips:
                 for _ in range(steps):
-                    store.compaction_step(0, lambda: 0.0)
-                assert store.skip_compaction_hash()
-            store.compact_now()
+                    store.compactions.step(0, lambda: 0.0)
+                assert store.compactions.skip_hash()
+            store.compactions.finish()
             store.check_invariants()
-            assert (store.compact_revision in store.compaction_hashes) != skips
+            assert (store.compact_revision in store.compactions.hashes) != skips
             return list(store.records(b""))
 
     assert records(skips=True) == records(skips=False)
@@ -224,7 +224,7 @@ def test_far_from_the_quota_a_job_keeps_its_work_and_a_long_wait_is_a_problem(in
     inside.skip(precedence.LONG_WAIT_SECONDS + 1)
     assert problems(inside)["job-waiting"] == "a compaction waits for a hash"
     hashing.cancel()
-    wait_until(lambda: not inside.node.store.compacting)
+    wait_until(lambda: not inside.node.store.compactions.is_pending)
     assert "job-waiting" not in problems(inside)
 
 

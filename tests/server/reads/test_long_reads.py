@@ -289,7 +289,7 @@ def test_a_read_ends_when_its_call_is_cancelled(inside: Inside, monkeypatch: pyt
 
     def look() -> bool:
         """Take turns with the steps of the reads. A cancelled read ends at its next one."""
-        pinned.append(bool(inside.node.store.pinned_revisions))
+        pinned.append(bool(inside.node.store.compactions.pins))
         return pinned[-1]
 
     inside.call(lambda: scheduler.scheduler_of(inside.loop).long.later(look, look))
@@ -338,12 +338,13 @@ def test_gets_wait_until_their_client_reads(inside: Inside) -> None:
     request = prefixed(pb.RangeRequest(key=b"big").SerializeToString())
     with Client(inside.endpoint) as client, RawClient(int(inside.endpoint.rpartition(":")[2])) as slow:
         client.put(b"big", bytes(100_000))
-        before = inside.call(lambda: inside.node.store.ranges)
+        before = inside.call(lambda: inside.node.store.counters.ranges)
         streams = [slow.add("/etcdserverpb.KV/Range", request) for _ in range(30)]
         slow.flush()
-        wait_until(lambda: inside.call(lambda: inside.node.store.ranges) > before)
+        wait_until(lambda: inside.call(lambda: inside.node.store.counters.ranges) > before)
         client.get(b"another")
-        assert inside.call(lambda: inside.node.store.ranges) < before + 10  # some fit into the buffer
+        # Some responses fit into the buffer.
+        assert inside.call(lambda: inside.node.store.counters.ranges) < before + 10
         assert all(slow.finish(stream)["grpc-status"] == "0" for stream in streams)
         client.delete(b"big")
 
@@ -391,11 +392,11 @@ def test_a_transaction_does_not_read_more_than_can_be_sent(
 ) -> None:
     """What it writes is written all the same, as in etcd."""
     monkeypatch.setattr(limits, "MAX_SEND_BYTES", 1_000_000)
-    ranges_before = inside.call(lambda: inside.node.store.ranges)
+    ranges_before = inside.call(lambda: inside.node.store.counters.ranges)
     with Client(inside.endpoint) as client:
         with pytest.raises(Exception, match="trying to send message larger than max"):
             client.txn(success=[op_put(b"written", b""), *[op_range(b"k", b"l")] * 20])
-        assert inside.call(lambda: inside.node.store.ranges) - ranges_before < 10
+        assert inside.call(lambda: inside.node.store.counters.ranges) - ranges_before < 10
         assert client.get(b"written") == b""
 
 

@@ -80,7 +80,7 @@ def test_each_kind_of_range_keeps_little_and_is_right(
     request = RangeRequest(key=b"\0", range_end=b"\0", sort_target=target, **fields)
     pieces = deferred(store, spool, request)
     assert sum(map(memory_of, pieces)) < 64 * 1024
-    assert not store.pinned_revisions
+    assert not store.compactions.pins
     assert RangeResponse.FromString(joined(pieces)) == expected(store, request)
 
 
@@ -89,7 +89,7 @@ def test_a_snapshot_without_its_records_does_not_change_a_response(tmp_path: Pat
     with leader.write() as txn:
         txn.delete_range_count(b"\0", b"\0")
     leader.compact(leader.revision)
-    leader.compact_now()
+    leader.compactions.finish()
     leader.close()
     os.unlink(lock_path(str(tmp_path / "got")))
     request = RangeRequest(key=b"\0", range_end=b"\0")

@@ -186,9 +186,9 @@ def test_a_few_large_values_are_not_read_twice(tmp_path: Path) -> None:
             txn.put(key, bytes(STEP_BYTES // 2))
     request = range_of(RangeRequest(key=b"\0", range_end=b"\0", revision=2))
     for _ in ("as written", "as loaded"):
-        begun = store.ranges
+        begun = store.counters.ranges
         assert ranges.execute_if_small(store.read(), request) is None
-        assert store.ranges == begun
+        assert store.counters.ranges == begun
         store.close()
         store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
     store.close()

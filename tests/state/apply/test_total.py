@@ -251,7 +251,7 @@ def test_an_alarm_of_a_later_version_is_raised_and_disarmed() -> None:
     with replica() as there:
         for action in (b"\x08\x01", b"", b"\x08\x02"):
             data = data_of(request_numbers.ALARM, action + b"\x10\x05\x18\x07")
-            result = there.apply([Entry(1, there.store.consistent_index + 1, ENTRY_NORMAL, data)])
+            result = there.apply([Entry(1, there.store.applied.index + 1, ENTRY_NORMAL, data)])
             assert result is not None
             (alarm,) = pb.AlarmResponse.FromString(result.body).alarms
             assert (alarm.memberID, alarm.alarm) == (5, 7)
@@ -275,10 +275,10 @@ def test_a_logged_range_reads_no_keys() -> None:
     everything = pb.RangeRequest(key=b"\0", range_end=b"\0").SerializeToString()
     with replica() as there:
         there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(request_numbers.PUT, b"\x0a\x01a\x12\x011"))])
-        before = there.store.ranges
+        before = there.store.counters.ranges
         result = there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(request_numbers.RANGE, everything))])
         assert result is not None
-        assert (result.error, there.store.ranges) == (None, before)
+        assert (result.error, there.store.counters.ranges) == (None, before)
 
 
 def test_a_put_that_keeps_a_lease_which_is_not_there() -> None:
@@ -371,9 +371,9 @@ def test_compares_that_never_run_read_no_keys() -> None:
     )
     with replica() as there:
         there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(request_numbers.PUT, b"\x0a\x01z\x12\x011"))])
-        before = there.store.ranges
+        before = there.store.counters.ranges
         there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(request_numbers.TXN, txn.SerializeToString()))])
-        assert there.store.ranges - before == 2
+        assert there.store.counters.ranges - before == 2
         assert [key for key in (b"first", b"second", b"wrong") if there.store.get(key)] == [
             b"first",
             b"second",

@@ -109,7 +109,7 @@ def test_small_ranges_count_towards_the_largest_response(
     reads = [RequestOp(request_range=RangeRequest(key=b"large00"))] * 20
     with pytest.raises(txn.ERR_RESPONSE_TOO_LARGE):
         finish(txn.read_in_steps(store.read(), txn_of(TxnRequest(success=reads))))
-    assert store.ranges == 3
+    assert store.counters.ranges == 3
 
 
 def test_a_response_may_be_twice_as_large_as_the_database(
@@ -135,4 +135,4 @@ def test_the_first_attempt_at_a_read_holds_back_no_compaction(store: Store, keys
     """Whether it ends in that step or not, and whether its response stays in memory or not."""
     read = RangeRequest(key=b"large00", range_end=b"large%02d" % keys, sort_order=order)
     txn.read_if_small(store.read(), txn_of(TxnRequest(success=[RequestOp(request_range=read)])))
-    assert not store.pinned_revisions
+    assert not store.compactions.pins

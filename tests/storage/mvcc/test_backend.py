@@ -51,17 +51,17 @@ def put(store: Store, key: bytes, value: bytes = b"v") -> None:
 def test_a_crash_restores_the_last_commit_and_its_consistent_index(tmp_path: Path, clock: Clock) -> None:
     store = Store.open(path_in(tmp_path), clock=clock)
     lease = store.table(b"lease")
-    store.consistent_index, store.term, store.conf_state = 7, 2, b"conf"
+    store.applied.index, store.applied.term, store.applied.conf_state = 7, 2, b"conf"
     put(store, b"kept")
     lease.put(b"1", b"one")
     store.commit()
-    store.consistent_index = 8
+    store.applied.index = 8
     put(store, b"lost")
     lease.delete(b"1")
     store.backend.abandon()
 
     store = Store.open(path_in(tmp_path), clock=clock)
-    assert (store.consistent_index, store.term, store.conf_state) == (7, 2, b"conf")
+    assert (store.applied.index, store.applied.term, store.applied.conf_state) == (7, 2, b"conf")
     assert store.get(b"kept") is not None
     assert store.get(b"lost") is None
     assert list(store.table(b"lease").iterate()) == [(b"1", b"one")]
@@ -86,12 +86,12 @@ def test_an_entry_without_key_changes_still_advances_the_consistent_index(
 ) -> None:
     store = Store.open(path_in(tmp_path), clock=clock)
     assert not store.commit_if_due(clock.now + 100)
-    store.consistent_index = 5
+    store.applied.index = 5
     assert not store.commit_if_due(clock.now)
     assert store.commit_if_due(clock.now + 0.1)
     store.backend.abandon()
     store = Store.open(path_in(tmp_path), clock=clock)
-    assert store.consistent_index == 5
+    assert store.applied.index == 5
     store.close()
 
 
@@ -173,12 +173,12 @@ def test_the_lock_file_has_its_disk_space_before_lmdb_maps_it(tmp_path: Path, cl
 
 def test_the_map_grows_before_it_is_full(tmp_path: Path, clock: Clock) -> None:
     store = Store.open(path_in(tmp_path), clock=clock, map_bytes=1 << 20, headroom_bytes=1 << 20)
-    first = store.statistics().map_bytes
+    first = store.backend.map_bytes
     for number in range(200):
         put(store, b"%d" % number, bytes(50_000))
         if number % 10 == 9:
             store.commit()
-    grown = store.statistics()
+    grown = store.backend
     assert grown.map_bytes > 2 * grown.size > 20_000_000 > first
     assert store.range(b"\0", b"\0", count_only=True).count == 200
     store.close()
@@ -213,15 +213,14 @@ def test_size_in_use_falls_when_compaction_frees_pages(tmp_path: Path, clock: Cl
     for _ in range(2000):
         put(store, b"k", bytes(500))
     store.commit()
-    before = store.statistics()
-    assert before.size >= before.size_in_use > 1_000_000
+    before = store.backend.size
+    assert before >= store.backend.size_in_use > 1_000_000
     store.compact(store.revision)
-    store.compact_now()
+    store.compactions.finish()
     store.commit()
-    after = store.statistics()
-    assert after.size >= before.size
-    assert after.size_in_use < 100_000
-    assert after.compacted_revisions == 1999
+    assert store.backend.size >= before
+    assert store.backend.size_in_use < 100_000
+    assert store.compactions.deleted == 1999
     store.close()
 
 

@@ -56,8 +56,8 @@ def test_compactions_hashes_and_starts_follow_their_definitions(tmp_path, monkey
             assert store.hash_kv(first).hash == expected
             store.compact(first)
             store.compact(second)  # this one has no hash, so it scans only the changes since the first
-            store.compact_now()
-            assert store.compaction_hashes[first].hash == expected
+            store.compactions.finish()
+            assert store.compactions.hashes[first].hash == expected
             kept = kept_at(records, second)
             left = [(packed, kv) for packed, kv in records if packed in kept or main_of(packed) > second]
             assert list(store.records(b"")) == left
@@ -76,5 +76,5 @@ def test_a_compaction_that_meets_damage_deletes_nothing(tmp_path, damaged):
         overwrite(tmp_path / "db", damaged, bytes(len(damaged)))
         store.compact(store.revision)
         with pytest.raises(DamagedDatabaseError, match="wrong checksum"):
-            store.compact_now()
+            store.compactions.finish()
         assert store.backend.count_records() == 300

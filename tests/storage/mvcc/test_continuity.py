@@ -57,7 +57,7 @@ def watch(store):
 
 def compact(store):
     store.compact(store.revision)
-    store.compact_now()
+    store.compactions.finish()
 
 
 def scan(store):
@@ -102,8 +102,8 @@ def test_the_gaps_of_tools_bumps_compactions_and_rollbacks_are_no_damage(path):
                 txn.delete_range(b"a", b"a5")
             store.skip_revisions(1000)
             write(store, b"b1")
-            while not store.compaction_step(0.0, float):
-                store.check_can_compact()
+            while not store.compactions.step(0.0, float):
+                store.compactions.check_can_finish()
                 store.hash_kv()
                 store.hash()
             store.check_invariants()

@@ -56,8 +56,8 @@ def test_counts_after_rollbacks_compactions_and_restarts(tmp_path, log_bytes):
                 change(store, history, chance)
                 if chance.random() < 0.05 and store.revision - 9 > max(0, store.compact_revision):
                     store.compact(store.revision - 9)
-                if store.compacting and chance.random() < 0.2:
-                    store.compaction_step(0, lambda: 0.0, batch=7)
+                if store.compactions.is_pending and chance.random() < 0.2:
+                    store.compactions.step(0, lambda: 0.0, batch=7)
             store.commit()
 
 

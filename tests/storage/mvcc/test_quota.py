@@ -41,7 +41,7 @@ def test_what_fits_in_a_packed_file_of_etcd_fits_in_the_quota(tmp_path, size, ha
     if has_gaps:
         fill(store, size, range(0, count, 2))
         store.compact(store.revision)
-        store.compact_now()
+        store.compactions.finish()
     used, packed = used_and_packed_bytes(store)
     assert 0.75 * packed < used <= packed
 

@@ -34,7 +34,7 @@ def path(tmp_path):
         for name in USERS:
             store.table(b"authUsers").put(name, b"old password")
         store.table(b"lease")
-        store.consistent_index = 77
+        store.applied.index = 77
     return tmp_path / "db"
 
 
@@ -96,7 +96,7 @@ def test_each_lost_write_of_a_page_is_found_or_harmless(path):
         store.table(b"authUsers").put(USERS[0], b"password %d" % number)
         with store.write() as txn:
             txn.put(b"key000", b"%d" % number)
-        store.consistent_index += 1
+        store.applied.index += 1
         store.commit()
 
     with closing(open_store(path)) as store:
@@ -110,7 +110,7 @@ def test_each_lost_write_of_a_page_is_found_or_harmless(path):
             path.write_bytes(new[:at] + page + new[at + mmap.PAGESIZE :])
             try:
                 with closing(open_store(path)) as store:
-                    index = store.consistent_index
+                    index = store.applied.index
             except DamagedDatabaseError:
                 found += 1
             else:  # the list of tables may be that of a whole earlier commit, and the log has the rest
@@ -185,9 +185,9 @@ def test_a_compaction_halts_at_damage_and_the_store_continues(path, store):
     overwrite(path, b"amount=100", b"amount=900")
     store.compact(102)
     with pytest.raises(DamagedDatabaseError, match=r"revision 102\.0 in its table key has a wrong checksum"):
-        store.compact_now()
-    assert not store.compaction_step(1.0, float)
-    assert (len(found), store.compaction_hashes) == (1, {})
+        store.compactions.finish()
+    assert not store.compactions.step(1.0, float)
+    assert (len(found), store.compactions.hashes) == (1, {})
     with store.write() as txn:
         txn.put(b"key100", b"new")
     store.commit()

@@ -31,13 +31,13 @@ def keys_of(kvs: list[bytes]) -> list[bytes]:
 
 
 def test_an_empty_store_is_at_revision_one(store: Store) -> None:
-    assert (store.revision, store.compact_revision, store.consistent_index, store.term) == (1, -1, 0, 0)
+    assert (store.revision, store.compact_revision, store.applied.index, store.applied.term) == (1, -1, 0, 0)
     assert store.range(b"\0", b"\0").count == 0
     with pytest.raises(FutureRevisionError):
         store.compact(2)
     store.compact(1)
-    store.compact_now()
-    assert store.finished_compact_revision == 1
+    store.compactions.finish()
+    assert store.compactions.finished_revision == 1
     with pytest.raises(CompactedError):
         store.compact(1)
 
@@ -264,13 +264,12 @@ def test_statistics_count_operations(store: Store) -> None:
         txn.delete_range_count(b"b", b"d")
     store.range(b"a")
     store.read().range(b"a", b"z")
-    found = store.statistics()
-    assert (found.keys, found.revision, found.compact_revision, found.pending) == (1, 4, -1, 5)
+    found = store.counters
+    assert (len(store.index), store.revision, store.compact_revision, store.backend.pending) == (1, 4, -1, 5)
     assert (found.puts, found.deletes, found.ranges, found.txns) == (3, 1, 3, 2)
     store.commit()
-    found = store.statistics()
-    assert (found.pending, found.commits) == (0, 1)
-    assert found.size >= found.size_in_use > 0
+    assert (store.backend.pending, store.backend.commits) == (0, 1)
+    assert store.backend.size >= store.backend.size_in_use > 0
 
 
 def test_a_key_overwritten_many_times_compacts_to_one_record(store: Store) -> None:
@@ -278,7 +277,7 @@ def test_a_key_overwritten_many_times_compacts_to_one_record(store: Store) -> No
         put(store, b"k")
     assert parse(store.range(b"k", revision=1500).kvs[0]).version == 1499
     store.compact(store.revision)
-    store.compact_now()
+    store.compactions.finish()
     assert len(list(store.records(b"\0"))) == 1
     assert parse(store.get(b"k") or b"").version == 3000
     store.check_invariants()

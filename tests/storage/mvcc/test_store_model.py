@@ -61,7 +61,7 @@ class StoreMachine(RuleBasedStateMachine):
     @rule(operations=transactions)
     def write(self, operations: list[tuple[str, bytes, bytes, int]]) -> None:
         self.index += 1
-        self.store.consistent_index = self.index
+        self.store.applied.index = self.index
         txn = self.store.write()
         for name, key, second, number in operations:
             if name == "put":
@@ -104,18 +104,17 @@ class StoreMachine(RuleBasedStateMachine):
             with pytest.raises(FutureRevisionError):
                 self.store.compact(revision)
         else:
-            done: list[int] = []
-            self.store.compact(revision, lambda: done.append(revision))
+            self.store.compact(revision)
             self.model.compact_revision = revision
             if data.draw(st.booleans()):
                 self.finish_compaction()
-                assert done == [revision]
+                assert self.store.compactions.finished_revision == revision
 
     @rule(steps=st.integers(1, 4))
     def compact_some(self, steps: int) -> None:
         commits = self.store.backend.commits
         for _ in range(steps):
-            self.store.compaction_step(0.0, lambda: self.now)
+            self.store.compactions.step(0.0, lambda: self.now)
         if self.store.backend.commits != commits:
             self.committed = self.model.clone()
             self.committed_index = self.index
@@ -123,8 +122,8 @@ class StoreMachine(RuleBasedStateMachine):
     def finish_compaction(self) -> None:
         self.end_scan()
         commits = self.store.backend.commits
-        self.store.compact_now()
-        assert not self.store.compacting
+        self.store.compactions.finish()
+        assert not self.store.compactions.is_pending
         if self.store.backend.commits != commits:
             self.committed = self.model.clone()
             self.committed_index = self.index
@@ -148,7 +147,7 @@ class StoreMachine(RuleBasedStateMachine):
     def restart(self) -> None:
         self.store.close()
         self.open()
-        assert self.store.consistent_index == self.index
+        assert self.store.applied.index == self.index
         self.committed_index = self.index
 
     @rule()
@@ -157,7 +156,7 @@ class StoreMachine(RuleBasedStateMachine):
         self.model = self.committed.clone()
         self.index = self.committed_index
         self.open()
-        assert self.store.consistent_index == self.index
+        assert self.store.applied.index == self.index
 
     # --- reads --------------------------------------------------------------------------------------------
 
@@ -271,7 +270,7 @@ class StoreMachine(RuleBasedStateMachine):
             current = self.model.revision
             assert self.store.hash_kv(revision)[:3] == (expected, self.model.compact_revision, current)
 
-    @precondition(lambda self: not self.store.compacting)
+    @precondition(lambda self: not self.store.compactions.is_pending)
     @rule()
     def records(self) -> None:
         expected = [(change.main, change.kv) for change in self.model.records()]

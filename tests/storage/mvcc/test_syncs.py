@@ -21,7 +21,7 @@ def open_deferred(path, disk=None, **options):
 
 
 def apply(store, key=b"k", value=b"v"):
-    store.consistent_index += 1
+    store.applied.index += 1
     with store.write() as txn:
         txn.put(key, value)
     store.commit()
@@ -41,7 +41,7 @@ def contents(store):
 def index_after_restart(path):
     store = Store.open(str(path), clock=lambda: 0.0)
     store.close()
-    return store.consistent_index
+    return store.applied.index
 
 
 @pytest.mark.parametrize("seed", range(25))
@@ -56,9 +56,9 @@ def test_a_power_cut_leaves_the_last_synced_commit(tmp_path, seed):
         store.table(b"lease").put(b"%d" % dice.randrange(9), dice.randbytes(dice.choice((9, 900, 9000))))
         if dice.random() < 0.2 and store.revision > store.compact_revision:
             store.compact(store.revision)
-            store.compact_now()
+            store.compactions.finish()
         apply(store, b"%d" % dice.randrange(5), dice.randbytes(dice.choice((9, 900, 9000))))
-        states[store.consistent_index] = contents(store)
+        states[store.applied.index] = contents(store)
         if dice.random() < 0.3 and (commit := syncs.next_commit()) and dice.random() < 0.5:
             try:
                 syncs.sync()
@@ -71,8 +71,8 @@ def test_a_power_cut_leaves_the_last_synced_commit(tmp_path, seed):
     disk.cut_power(str(path), dice)
     assert not check_database(str(path)).problems
     store = open_deferred(path)
-    assert store.consistent_index in durable
-    assert contents(store) == states[store.consistent_index]
+    assert store.applied.index in durable
+    assert contents(store) == states[store.applied.index]
     apply(store)
     store.check_invariants()
     store.close()
@@ -133,7 +133,7 @@ def test_commits_wait_for_the_last_sync_and_then_entries_do(tmp_path):
     apply(store)
     durable = []
     store.backend.syncs.when_durable(lambda: durable.append(True))
-    store.consistent_index += 1
+    store.applied.index += 1
     assert not store.commit_if_due(100.0)
     store.backend.note_changes(1, MAX_COMMIT_BYTES)
     assert store.commit_if_due(100.0)
@@ -178,7 +178,7 @@ def test_the_map_grows_once_all_commits_are_synced(tmp_path):
     assert (store.backend.is_held, store.backend.map_bytes) == (False, 1 << 21)
     synced = contents(store)
     store.compact(store.revision)
-    store.compact_now()
+    store.compactions.finish()
     for _ in range(4):
         apply(store, value=b"x" * 50_000)
     store.backend.abandon()

@@ -23,11 +23,11 @@ def opened(path: Path) -> Store:
 
 def write_part(store: Store) -> WriteTxn:
     """Commit a revision that is complete, then a part of the next one, whose log entry has index 6."""
-    store.consistent_index, store.term = 5, 1
+    store.applied.index, store.applied.term = 5, 1
     with store.write() as txn:
         txn.put(b"a", b"1")
         txn.put(b"b", b"1")
-    store.consistent_index, store.term = 6, 2
+    store.applied.index, store.applied.term = 6, 2
     txn = store.write()
     txn.delete_range_count(b"a")
     txn.put(b"b", PART)
@@ -40,7 +40,7 @@ def write_part(store: Store) -> WriteTxn:
 
 def contents(store: Store) -> tuple[int, int, int, list[tuple[bytes, bytes]]]:
     store.check_invariants()
-    return store.revision, store.consistent_index, store.term, list(store.records(b"\0"))
+    return store.revision, store.applied.index, store.applied.term, list(store.records(b"\0"))
 
 
 def committed(store: Store, path: Path) -> tuple[int, int, int, list[tuple[bytes, bytes]]]:
@@ -78,7 +78,7 @@ def test_a_crash_keeps_a_complete_revision_before_an_unfinished_one(tmp_path: Pa
     """Both are written in parts, and no other commit comes between them."""
     store = opened(tmp_path / "db")
     write_part(store).end()
-    store.consistent_index = 7
+    store.applied.index = 7
     txn = store.write()
     txn.put(b"d", PART)
     store.commit_part(6, 2)

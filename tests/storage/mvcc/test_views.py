@@ -44,8 +44,8 @@ def test_a_held_view_keeps_its_revision_and_delays_a_compaction(store):
                 assert view.get(key) == kv
             put(store, b"a", b"b")
         store.compact(6)
-        assert not store.compaction_step(1, lambda: 0.0)
-    assert store.compaction_step(1, lambda: 0.0)
+        assert not store.compactions.step(1, lambda: 0.0)
+    assert store.compactions.step(1, lambda: 0.0)
 
 
 def test_the_index_has_all_fields_but_the_value(store):
@@ -126,10 +126,15 @@ def test_the_statistics_count_each_operation(store):
         txn.delete_range(b"c")
         txn.delete_range(b"a")
     store.commit()
-    found = store.statistics()
+    found = store.counters
     assert (found.puts, found.deletes, found.ranges, found.txns) == (4, 3, 8, 2)
-    assert (found.keys, found.revision, found.compact_revision, found.compacted_revisions) == (0, 5, -1, 0)
-    assert 0 < found.size_in_use <= found.size <= found.map_bytes
+    assert (len(store.index), store.revision, store.compact_revision, store.compactions.deleted) == (
+        0,
+        5,
+        -1,
+        0,
+    )
+    assert 0 < store.backend.size_in_use <= store.backend.size <= store.backend.map_bytes
 
 
 def test_a_version_may_exceed_the_table_of_short_numbers(store):

@@ -72,7 +72,7 @@ def fill(store: Store, seed: int) -> None:
     random_ = random.Random(seed)
     names = [b"key-%03d" % number for number in range(60)]
     for step in range(400):
-        store.consistent_index, store.term = 10 + step, 3
+        store.applied.index, store.applied.term = 10 + step, 3
         with store.write() as txn:
             for _ in range(random_.choice([1, 1, 3])):
                 if random_.random() < 0.2:
@@ -82,8 +82,8 @@ def fill(store: Store, seed: int) -> None:
                     txn.put(random_.choice(names), value, random_.choice([0, 7]))
         if step == 200:
             store.compact(store.revision - 20)
-            store.compact_now()
-    store.conf_state = encode_conf_state(JOINT)
+            store.compactions.finish()
+    store.applied.conf_state = encode_conf_state(JOINT)
     for table, records in OTHERS.items():
         for key, value in records.items():
             store.table(table).put(key, value)
@@ -122,16 +122,16 @@ def test_a_round_trip_keeps_everything(tmp_path: Path, seed: int) -> None:
         for revision in range(before.compact_revision + 1, before.revision, 37):
             assert after.hash_kv(revision) == before.hash_kv(revision)
         assert (after.revision, after.compact_revision) == (before.revision, before.compact_revision)
-        assert after.finished_compact_revision == before.finished_compact_revision
-        assert (after.consistent_index, after.term) == (409, 3)
-        assert decode_conf_state(after.conf_state) == JOINT
+        assert after.compactions.finished_revision == before.compactions.finished_revision
+        assert (after.applied.index, after.applied.term) == (409, 3)
+        assert decode_conf_state(after.applied.conf_state) == JOINT
         assert dict(after.restored_leases.items()) == dict(before.restored_leases.items()) != {}
         assert records_of(after, b"meta") == records_of(before, b"meta")
         for table, records in OTHERS.items():
             assert records_of(after, table) == records
         assert records_of(after, b"v2nodes") == {}  # sent in the message, as JSON
-        after.compact_now()
-        before.compact_now()
+        after.compactions.finish()
+        before.compactions.finish()
         assert after.hash_kv() == before.hash_kv()
         after.check_invariants()
 
@@ -169,8 +169,8 @@ def test_the_messages_log_position_is_used(tmp_path: Path) -> None:
     told = SnapshotPosition(500, 9, ConfState((1, 2, 3)))
     import_database(exported, str(tmp_path / "second"), told, b"")
     with opened(tmp_path / "second") as store:
-        assert (store.consistent_index, store.term) == (500, 9)
-        assert decode_conf_state(store.conf_state) == told.conf_state
+        assert (store.applied.index, store.applied.term) == (500, 9)
+        assert decode_conf_state(store.applied.conf_state) == told.conf_state
     with pytest.raises(SchemaError, match=r"is at index 409, its message at 408"):
         import_database(exported, str(tmp_path / "third"), SnapshotPosition(408, 3, JOINT), b"")
 
@@ -310,7 +310,7 @@ def test_a_process_beside_the_writer_exports_one_commit(tmp_path: Path) -> None:
         store.commit()
         expected = store.hash_kv()
         identity = FileIdentity.of(str(tmp_path / "first"))
-        store.consistent_index = 410
+        store.applied.index = 410
         with store.write() as txn:
             txn.put(b"not committed", b"")
         done = run_export(tmp_path / "first", identity, tmp_path / "db")
@@ -388,9 +388,9 @@ def test_etcds_database_is_imported(
     assert not check_database(str(tmp_path / "ours")).problems
     with opened(tmp_path / "ours") as store:
         assert store.hash_kv()[:3] == (theirs.hash, theirs.compact_revision, theirs.header.revision)
-        assert store.consistent_index == raft_index
-        assert store.term == 2
-        assert decode_conf_state(store.conf_state) == ConfState((member.ID,))
+        assert store.applied.index == raft_index
+        assert store.applied.term == 2
+        assert decode_conf_state(store.applied.conf_state) == ConfState((member.ID,))
         assert set(dict(store.restored_leases.items()).values()) == {77}
         assert list(records_of(store, b"lease")) == [bytes(7) + b"\x4d"]
         assert json.loads(records_of(store, b"members")[b"%x" % member.ID])["id"] == member.ID
@@ -447,7 +447,7 @@ def test_etcd_changes_the_leaves_that_hold_values_of_half_a_page(
         for number in [*range(200), *range(0, 200, 3)]:
             with store.write() as txn:
                 txn.put(b"%d" % number, bytes([number]) * 2100)
-        store.consistent_index, compacted = 1, store.revision
+        store.applied.index, compacted = 1, store.revision
     exported = export_to(tmp_path / "db", tmp_path / "bbolt")
     assert exported.stat().st_size < 1.2 * 267 * 2100
     member = Member(etcd(), tmp_path / "etcd")

@@ -80,10 +80,10 @@ class SnapshotMember:
 
     def fill(self, count: int, first_index: int = 10) -> None:
         for number in range(count):
-            self.store.consistent_index, self.store.term = first_index + number, 3
+            self.store.applied.index, self.store.applied.term = first_index + number, 3
             with self.store.write() as txn:
                 txn.put(b"key-%d" % (number % 50), bytes(number % 3000))
-        self.store.conf_state = encode_conf_state(CONF_STATE)
+        self.store.applied.conf_state = encode_conf_state(CONF_STATE)
 
     def others(self) -> list[str]:
         """Return the files in the directory besides the database."""
@@ -264,8 +264,8 @@ def test_a_snapshot_is_transferred_and_installed(members: Callable[[], SnapshotM
         assert follower.store.revision == 6
         follower.sink.install(2009)
         assert follower.store.hash_kv() == leader.store.hash_kv()
-        assert (follower.store.consistent_index, follower.store.term) == (2009, 3)
-        assert follower.store.conf_state == leader.store.conf_state
+        assert (follower.store.applied.index, follower.store.applied.term) == (2009, 3)
+        assert follower.store.applied.conf_state == leader.store.applied.conf_state
         assert follower.others() == []
         assert list(table.iterate()) == []
         follower.fill(3, 2010)
@@ -592,7 +592,7 @@ def test_a_received_snapshot_older_than_the_log_is_removed(
         message, content = await sent(leader)
         await follower.sink.receive(message, pieces_of(content))
         assert follower.others() == received(29)
-        follower.store.consistent_index = 29  # the entries arrived through the log instead
+        follower.store.applied.index = 29  # the entries arrived through the log instead
         waiting = follower.others()
         while waiting:
             await asyncio.sleep(0.01)
@@ -690,7 +690,7 @@ class Crashed:
 
     def make(self, path: Path, index: int) -> None:
         store = open_store(str(path))
-        store.consistent_index = index
+        store.applied.index = index
         with store.write() as txn:
             txn.put(b"index", b"%d" % index)
         store.close()
@@ -702,7 +702,7 @@ class Crashed:
         store = open_store(str(self.database))
         try:
             store.check_invariants()
-            return store.consistent_index
+            return store.applied.index
         finally:
             store.close()
 

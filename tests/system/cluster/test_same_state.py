@@ -68,7 +68,7 @@ SNAPSHOTS = ("--snapshot-count=50", "--bcrypt-cost=4")
 def state_in(directory):
     """Return the parts of the state that must be equal."""
     with closing(Store.open(str(database_of(directory)), clock=lambda: 0.0)) as store:
-        store.compact_now()
+        store.compactions.finish()
         replica = Replica(store, silent_log())
         cluster = replica.cluster
         return {
@@ -76,7 +76,7 @@ def state_in(directory):
             "revision of the users": replica.users.revision,
             "v2 index": replica.v2.index,
             "alarms": list(store.table(b"alarm").iterate()),
-            "members": (cluster.listed(), cluster.removed, decode_conf_state(store.conf_state)),
+            "members": (cluster.listed(), cluster.removed, decode_conf_state(store.applied.conf_state)),
             "version": (cluster.version, cluster.downgrade_target),
         }
 

@@ -99,7 +99,7 @@ def lose(cluster, member, write):
     shutil.copyfile(path, right)
     shutil.copyfile(before, path)
     store = Store.open(str(path), clock=lambda: 0.0)
-    store.consistent_index, store.term = status.raftAppliedIndex, status.raftTerm
+    store.applied.index, store.applied.term = status.raftAppliedIndex, status.raftTerm
     store.commit()
     store.close()
     member.start()

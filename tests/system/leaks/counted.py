@@ -29,7 +29,7 @@ def instances(kind):
 async def blocks():
     """Count the allocated blocks, without the Raft log and other bounded containers, which fill slowly."""
     (snapshots,) = instances(Snapshots)
-    snapshots.drop_log(applied := snapshots._store.consistent_index)
+    snapshots.drop_log(applied := snapshots._store.applied.index)
     snapshots.after_apply(applied)
     while snapshots._saving:  # noqa: ASYNC110 - no event announces the end
         await asyncio.sleep(0.001)

@@ -59,7 +59,7 @@ def test_status_for_people(original: Stopped, kvorumutl: Run) -> None:
 def test_commands_change_no_file(stopped: Stopped, kvorumutl: Run) -> None:
     store = Store.open(str(stopped.database), clock=time.monotonic)
     store.write().put(b"unfinished", bytes(COMMIT_PART_BYTES))
-    store.commit_part(store.consistent_index, store.term)
+    store.commit_part(store.applied.index, store.applied.term)
     store.backend.abandon()
     before = {
         path: path.stat().st_mtime_ns for path in stopped.root.rglob("*") if path.suffix or path.name == "db"
@@ -129,7 +129,7 @@ def test_a_member_that_has_not_installed_a_received_snapshot(stopped: Stopped, k
     stopped.database.rename(received)
     for path, index in ((received, newest), (str(stopped.database), 1)):
         store = Store.open(path, clock=time.monotonic)
-        store.consistent_index = index
+        store.applied.index = index
         store.close()
     for _ in range(2):
         assert kvorumutl("verify", stopped.root).stdout.startswith("all is well: ")
@@ -184,7 +184,7 @@ def test_keys_that_are_only_in_the_log_are_reported(stopped: Stopped, kvorumutl:
     """A member that was killed has not committed its last writes to the database."""
     assert not kvorumutl(*command.split(), stopped.root).stderr
     store = Store.open(str(stopped.database), clock=time.monotonic)
-    store.consistent_index -= 1
+    store.applied.index -= 1
     store.close()
     assert "may lack the last writes" in kvorumutl(*command.split(), stopped.root).stderr
     assert "may lack the last writes" in kvorumutl("snapshot", "status", stopped.database).stderr

@@ -128,36 +128,36 @@ def _replay(
 ) -> Restored:
     """Apply batches up to the target. ``time_ms`` is the time of the store."""
     replica = Replica(store, Logger([]), max_learners=sys.maxsize, with_responses=False)
-    store.compact_now()  # the snapshot may have been taken during a compaction
-    if inspection is not None and inspection.entry <= store.consistent_index:
+    store.compactions.finish()  # the snapshot may have been taken during a compaction
+    if inspection is not None and inspection.entry <= store.applied.index:
         inspection.look(store)
     for batch in batches:
-        known, before = store.consistent_index + 1 - batch.entries[0].index, store.revision
+        known, before = store.applied.index + 1 - batch.entries[0].index, store.revision
         if known >= len(batch.entries):
             continue  # the snapshot or the file before has it
         if known < 0:
-            raise ArchiveError(f"the changes lack the log entry {store.consistent_index + 1}")
-        if 0 < target.entry <= store.consistent_index:
+            raise ArchiveError(f"the changes lack the log entry {store.applied.index + 1}")
+        if 0 < target.entry <= store.applied.index:
             break
-        assert not store.compacting, "a restore leaves no compaction unfinished"
+        assert not store.compactions.is_pending, "a restore leaves no compaction unfinished"
         entries = batch.entries[known:]
         if 0 < target.revision < batch.revision:
             last = _apply_to_end_of(target.revision, replica, entries)
             return Restored(
                 target.revision, time_ms if last < entries[0].index else batch.time_ms, last, True
             )
-        if inspection and 0 < (count := inspection.entry - store.consistent_index) <= len(entries):
+        if inspection and 0 < (count := inspection.entry - store.applied.index) <= len(entries):
             replica.apply(entries[:count])
             inspection.look(store)
             entries = entries[count:]
         replica.apply(entries)
-        assert store.consistent_index == batch.entries[-1].index, "the whole batch is applied"
+        assert store.applied.index == batch.entries[-1].index, "the whole batch is applied"
         time_ms = batch.time_ms
         if store.revision != batch.revision:
             raise ArchiveError(f"the changes lead to revision {store.revision} in place of {batch.revision}")
         progress.add(store.revision - before)
         store.commit_if_due(time.monotonic())
-    return Restored(store.revision, time_ms, store.consistent_index, False)
+    return Restored(store.revision, time_ms, store.applied.index, False)
 
 
 def _apply_to_end_of(revision: int, replica: Replica, entries: Sequence[Entry]) -> int:

@@ -23,7 +23,7 @@ class HistoryTracker:
 
     def applied(self, index: int) -> None:
         """Note a batch of entries. Nearly all of them need not be looked at."""
-        now = self._store.term, self._store.conf_state
+        now = self._store.applied.term, self._store.applied.conf_state
         if now == self._unchanged and self._end + 1 >= self._raft.first_index:
             self._end = max(self._end, index)
         else:

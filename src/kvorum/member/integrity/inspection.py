@@ -67,12 +67,12 @@ def history_of(parts: MemberParts, records: MemberRecords) -> LogHistory:
     start = _before(
         saved.history if is_own and log.last_term > FIRST_TERM else LogHistory(), log.offset, log.offset_term
     )
-    is_untouched = store.term == log.offset_term == FIRST_TERM and start.end < log.offset
+    is_untouched = store.applied.term == log.offset_term == FIRST_TERM and start.end < log.offset
     start = start.after_snapshot(
         log.offset, log.offset_term, _digest_of_data(store) if is_untouched else UNKNOWN
     )
     # An entry adds at most one revision, so more revisions than entries also prove a restore.
-    if records.has_restored_peers or store.revision > max(store.consistent_index, 1):
+    if records.has_restored_peers or store.revision > max(store.applied.index, 1):
         start = start._replace(is_restored=True)
     return start.extended(parts.raft.committed_after(log.offset))
 
@@ -171,9 +171,11 @@ def describe_remains(process: PeerStatus, config: Config, records: MemberRecords
         if is_lmdb_file(str(config.database_path)):
             store = Store.open(str(config.database_path), clock=float, read_only=True, with_keys=False)
             try:
-                committed = max(committed, store.consistent_index)
-                if store.term > FIRST_TERM or store.revision > 1:  # otherwise it has only the founders
-                    log = log.after_snapshot(store.consistent_index, store.term)
+                committed = max(committed, store.applied.index)
+                if (
+                    store.applied.term > FIRST_TERM or store.revision > 1
+                ):  # otherwise it has only the founders
+                    log = log.after_snapshot(store.applied.index, store.applied.term)
                 status = replace(status, members=tuple(Cluster(0, 0, store).listed()))
             finally:
                 store.backend.abandon()

@@ -631,7 +631,7 @@ class IntegrityChecks:
             replace(self._config, force_new_cluster=is_forced), joined
         )
         history, store = inspection.history_of(parts, self.records), parts.store
-        restored = store.revision - store.consistent_index  # an entry adds at most one revision
+        restored = store.revision - store.applied.index  # an entry adds at most one revision
         self.exchange.skipped_revision = restored if 1 < restored < store.compact_revision else 0
         read.status, read.removed = inspection.describe(read.status, parts, history)
         return parts

@@ -33,13 +33,13 @@ def _describe_files(database: str, wal: str, member: Path, scratch: Path) -> str
     if not wal:
         return f"{describe_store(store)}, but no log of their own"
     log = MemberFolders(member, Path(wal)).read_log()
-    if not log.snapshot.metadata.index <= store.consistent_index <= log.last_index:
+    if not log.snapshot.metadata.index <= store.applied.index <= log.last_index:
         return f"{describe_store(store)}, and a log that does not continue their database"
     ids = log.metadata
     replica = Replica(
         store, Logger([]), cluster_id=ids.ClusterID, member_id=ids.NodeID, max_learners=sys.maxsize
     )
-    for entry in log.entries[store.consistent_index - log.snapshot.metadata.index :]:
+    for entry in log.entries[store.applied.index - log.snapshot.metadata.index :]:
         replica.apply((entry,))
         store.commit_if_due(time.monotonic())
     return describe_store(store)

@@ -277,14 +277,14 @@ class _Conversion:
         path = str(self._target)
         store = Store.open(path, clock=time.monotonic)
         try:
-            index = max(store.consistent_index, snapshot.metadata.index)
+            index = max(store.applied.index, snapshot.metadata.index)
             if index > log.last_index:
                 raise TakeoverError(
                     f"{self._original.database} stands at log index {index}, but the log in"
                     f" {self._original.wal} ends at {log.last_index}: restore the member's directory as a"
                     " whole"
                 )
-            store.consistent_index = index
+            store.applied.index = index
             replay(store, snapshot, entries, cluster_id=metadata.ClusterID, member_id=metadata.NodeID)
             if log.state.term <= new_cluster.TERM and (source := self._source(snapshot.metadata.index)):
                 new_cluster.complete_restore(store, source)

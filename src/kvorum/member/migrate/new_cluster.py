@@ -82,8 +82,8 @@ def replace_members(store: Store, members: Sequence[MemberInfo], warn: old_membe
     for member in members:
         cluster.add(member)
     assert {*cluster.members} == {member.id for member in members}, "no member of the backup remains"
-    store.consistent_index, store.term = len(members), TERM
-    store.conf_state = encode_conf_state(_conf_state(members))
+    store.applied.index, store.applied.term = len(members), TERM
+    store.applied.conf_state = encode_conf_state(_conf_state(members))
 
 
 def make_log(folder: Path, snap: Path, members: Sequence[MemberInfo], local: MemberInfo) -> None:

@@ -116,7 +116,7 @@ class _Replay:
         """Apply the entries, and store the resulting term and configuration."""
         changes = deque(changes_among(entries))
         for entry in entries:
-            if entry.index > self._store.consistent_index:
+            if entry.index > self._store.applied.index:
                 break
             self._term = entry.term
             try:
@@ -128,8 +128,8 @@ class _Replay:
                 raise ReplayError(f"entry {entry.index} of the log: {error}") from error
         self._check_later_changes(changes)
         self._check_voters()
-        self._store.term = self._term
-        self._store.conf_state = encode_conf_state(self._configuration.conf_state())
+        self._store.applied.term = self._term
+        self._store.applied.conf_state = encode_conf_state(self._configuration.conf_state())
 
     def _adopt_stored_configuration(self) -> None:
         """Take the configuration from the database, since the log does not show which changes etcd refused.
@@ -140,7 +140,7 @@ class _Replay:
         def fits(state: ConfState) -> bool:
             return {*state.voters, *state.learners} == set(self._final.members)
 
-        stored = decode_conf_state(self._store.conf_state)
+        stored = decode_conf_state(self._store.applied.conf_state)
         if fits(stored) or not fits(self._configuration.conf_state()):
             self._configuration = confchange.restore(stored)
 
@@ -168,7 +168,9 @@ class _Replay:
     def _check_voters(self) -> None:
         """Refuse a voter that was updated as a learner, unless the database has it as a voter of Raft."""
         doubtful = self._updated_learners.intersection(self._configuration.conf_state().voters)
-        doubtful.difference_update(decode_conf_state(self._store.conf_state).voters, self._final.removed)
+        doubtful.difference_update(
+            decode_conf_state(self._store.applied.conf_state).voters, self._final.removed
+        )
         if doubtful:
             raise ReplayError(
                 f"the member {hex_id(min(doubtful))} was updated as a learner, and the files do not show"
@@ -199,7 +201,7 @@ class _Replay:
                 if step.kind == CONF_CHANGE_UPDATE_NODE and self._may_be_learner(step.member_id):
                     self._updated_learners.add(step.member_id)
                 self._cluster.apply(step)
-        elif self._store.conf_state:
+        elif self._store.applied.conf_state:
             self._adopt_stored_configuration()
             return
         self._configuration = confchange.apply(self._configuration, change.as_v2())

@@ -135,7 +135,7 @@ class PeerComparison:
         """Begin all hashes at once, so that they mostly cover the same compactions."""
         store, now = self._node.store, self._node.timers.time
         assert not store.must_wait(), "a comparison begins between two entries"
-        revision, index, began = store.revision, store.consistent_index, now()
+        revision, index, began = store.revision, store.applied.index, now()
         asking = {asyncio.create_task(self._ask(member, revision, index)): member for member in others}
         try:
             own = await self._digests.of(revision, index)
@@ -194,7 +194,7 @@ class PeerComparison:
         keys = own.keys if peer.compact_revision == own.compact_revision else None
         if keys == NO_KEYS and own.revision == own.compact_revision and peer.hash == _EMPTY_HASH:
             return ()
-        stored = self._node.store.compaction_hashes.get(own.revision)
+        stored = self._node.store.compactions.hashes.get(own.revision)
         if stored is not None and stored.is_comparable and stored.compact_revision == peer.compact_revision:
             keys = stored.hash  # for the revision of a compaction, members send the hash from before it
         if keys is None or keys == NO_KEYS:

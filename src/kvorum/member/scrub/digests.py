@@ -110,7 +110,7 @@ class Digests:
         """Hash the state of this moment. Nothing may wait before the job and the snapshot exist."""
         node, store = self._node, self._node.store
         assert not store.dirty, "the hashed commit has all applied entries"
-        index, auth_revision, generation = store.consistent_index, node.auth.store.revision, store.generation
+        index, auth_revision, generation = store.applied.index, node.auth.store.revision, store.generation
         is_enabled = node.auth.store.enabled  # enabling does not raise the revision
         versions = {USERS: 2 * auth_revision + is_enabled, LEASES: index}
         if node.v2.is_complete:

@@ -42,4 +42,4 @@ class Pace:
         await pause(timers, seconds if self._rate else 0.0)
 
     def _count(self) -> int:
-        return self._node.position.applied_index + self._node.store.ranges
+        return self._node.position.applied_index + self._node.store.counters.ranges

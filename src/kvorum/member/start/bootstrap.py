@@ -448,9 +448,11 @@ class Bootstrap:
                 # The first start ended before the first entries were written. Nothing was acknowledged yet,
                 # so the member starts as if it were new.
                 return self._repeat_first_start(metadata, recovered.wal, store, lock)
-            conf_state = decode_conf_state(store.conf_state) if store.conf_state else ConfState()
+            conf_state = (
+                decode_conf_state(store.applied.conf_state) if store.applied.conf_state else ConfState()
+            )
             cluster = self._cluster(metadata.ClusterID, metadata.NodeID, store)
-            start, recovered = _compacted(snapshot.metadata, recovered, store.consistent_index, conf_state)
+            start, recovered = _compacted(snapshot.metadata, recovered, store.applied.index, conf_state)
             if self._config.force_new_cluster:
                 recovered = self._force(recovered, store, conf_state, cluster)
             raft = RawNode(
@@ -458,7 +460,7 @@ class Bootstrap:
                 snapshot=Snapshot(metadata=start),  # a file of etcd also has the v2 tree
                 hard_state=recovered.state,
                 entries=recovered.entries,
-                applied=store.consistent_index,
+                applied=store.applied.index,
                 conf_state=conf_state,
             )
         except BaseException:
@@ -490,7 +492,7 @@ class Bootstrap:
         config = self._config
         return force_new_cluster.remove_other_members(
             recovered,
-            store.consistent_index,
+            store.applied.index,
             conf_state,
             cluster.members,
             MemberInfo(cluster.local_id, tuple(map(str, config.advertise_peer_urls))),

@@ -21,12 +21,13 @@ def find_mismatch(store: Store, member_id: int, start: SnapshotMetadata, entries
         start: the newest snapshot of the log.
         entries: the entries after that snapshot.
     """
-    applied, last = store.consistent_index, entries[-1].index if entries else start.index
+    applied, last = store.applied.index, entries[-1].index if entries else start.index
     if not start.index <= applied <= last:
         return f"its log index is {applied}, but the log covers {start.index} to {last}"
-    term = entries[applied - last - 1].term if applied > start.index else store.term
-    if term != store.term:
-        return f"its log index is {applied} in term {store.term}, but the log has that entry in term {term}"
+    stored_term = store.applied.term
+    term = entries[applied - last - 1].term if applied > start.index else stored_term
+    if term != stored_term:
+        return f"its log index is {applied} in term {stored_term}, but the log has that entry in term {term}"
     if _was_member(member_id, start, entries, applied):
         cluster = Cluster(0, member_id, store)
         if cluster.local is None and not cluster.is_removed(member_id):

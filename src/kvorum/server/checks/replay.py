@@ -95,7 +95,7 @@ class _InertHost:
         done()
 
     def set_conf_state(self, encoded: bytes) -> None:
-        self._store.conf_state = encoded
+        self._store.applied.conf_state = encoded
 
     def timeout_error(self, started: float) -> EtcdError:
         return ERR_TIMEOUT()
@@ -133,7 +133,7 @@ class Replica:
     ) -> None:
         self.store: Final = store
         self.cluster: Final = Cluster(cluster_id, member_id, store, max_learners=max_learners)
-        self.v2: Final = V2Store(store, lambda: 0, log_index=lambda: store.consistent_index)
+        self.v2: Final = V2Store(store, lambda: 0, log_index=lambda: store.applied.index)
         self.cluster.mirror = V2Members(self.v2)
         self.lessor: Final = Lessor(
             store.table(b"lease"), minimum_ttl=NodeOptions().minimum_lease_ttl_seconds
@@ -145,7 +145,7 @@ class Replica:
             SimpleTokens(_no_time, 1.0),
             self.lessor,
             revision=lambda: store.revision,
-            index=lambda: store.consistent_index,
+            index=lambda: store.applied.index,
             hash_password=hash_in_steps,
             log=log,
         )
@@ -163,7 +163,7 @@ class Replica:
         )
         inert = _InertHost(store)
         self._reconfigure: Final = Reconfigure(
-            _Configuration(decode_conf_state(store.conf_state)),
+            _Configuration(decode_conf_state(store.applied.conf_state)),
             self.cluster,
             inert,
             inert,
@@ -180,14 +180,14 @@ class Replica:
         result = None
         store = self.store
         for entry in entries:
-            store.consistent_index, store.term = entry.index, entry.term
+            store.applied.index, store.applied.term = entry.index, entry.term
             if entry.type != ENTRY_NORMAL:
                 self._reconfigure.apply(entry)
             elif entry.data:
                 _, number, body, identity = requests.decode(entry.data)
                 result = self._applier.apply(number, body, None, identity)
-            if store.compacting:
-                store.compact_now()
+            if store.compactions.is_pending:
+                store.compactions.finish()
         return result
 
     def digest(self) -> dict[str, str]:

@@ -30,7 +30,7 @@ def check_tables(store: Store, minimum_ttl: int = 0) -> Lessor:
         BackendError: a table has an unreadable record.
     """
     try:
-        decode_conf_state(store.conf_state)
+        decode_conf_state(store.applied.conf_state)
         cluster = Cluster(0, 0, store)
         for member in cluster.listed():
             if not parse_urls(member.peer_urls):

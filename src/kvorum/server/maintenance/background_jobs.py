@@ -109,7 +109,7 @@ class Hashes:
             except FutureRevisionError:
                 raise ERR_FUTURE_REV from None
 
-        known = self._store.compaction_hashes
+        known = self._store.compactions.hashes
         # A compaction may find the hash while this one is calculated.
         found = None if revision in known else await self._run(begin, self.revision_seconds, client)
         found = known.get(revision, found)
@@ -138,10 +138,10 @@ class Hashes:
             async with self._lock.held_for(client):
                 # Nothing can be committed while an entry is applied in steps.
                 while (
-                    self._store.must_wait() or (after_compactions and self._store.compacting)
+                    self._store.must_wait() or (after_compactions and self._store.compactions.is_pending)
                 ) and not self._is_stopped():
                     if after_compactions:
-                        self._store.check_can_compact()
+                        self._store.compactions.check_can_finish()
                     await pause(self._timers, limits.HASH_POLL_SECONDS)
                 if self._is_stopped():
                     raise ERR_STOPPED
@@ -198,30 +198,30 @@ class CompactionTimes:
 
     def run(self, store: Store, clock: Callable[[], float], seconds: float, batch: int) -> bool:
         """Run one slice. Returns True if nothing is left to compact."""
-        finished = store.finished_compact_revision
+        finished = store.compactions.finished_revision
         began = clock()
         if self._began is None:
-            self._began, self._compacted = began, store.compacted_revisions
-        done = store.compaction_step(seconds, clock, batch=batch)
+            self._began, self._compacted = began, store.compactions.deleted
+        done = store.compactions.step(seconds, clock, batch=batch)
         now = clock()
         self.slice_ms.observe((now - began) * 1000)
         self.index_ms.observe((now - began) * 1000)
-        if store.finished_compact_revision != finished:
+        if store.compactions.finished_revision != finished:
             self.total_ms.observe((now - self._began) * 1000)
             self.last_ended = now
             self._report(store, now - self._began)
-            self._began, self._compacted = None if done else now, store.compacted_revisions
+            self._began, self._compacted = None if done else now, store.compactions.deleted
         return done
 
     def _report(self, store: Store, seconds: float) -> None:
-        revision = store.finished_compact_revision
+        revision = store.compactions.finished_revision
         fields: dict[str, object] = {
             "compact-revision": revision,
             "took": timedelta(seconds=seconds),
-            "number-of-keys-compacted": store.compacted_revisions - self._compacted,
+            "number-of-keys-compacted": store.compactions.deleted - self._compacted,
         }
-        if revision in store.compaction_hashes:
-            fields["hash"] = store.compaction_hashes[revision].hash
+        if revision in store.compactions.hashes:
+            fields["hash"] = store.compactions.hashes[revision].hash
         self._log.info("finished scheduled compaction", fields | database_sizes(store.backend))
 
 
@@ -268,7 +268,7 @@ class BackgroundJobs:
         """Compactions that have not begun: the revision, and until when it waits for watchers."""
         self.compaction_times: Final = CompactionTimes(log)
         self._stopped = False
-        self.reads: Final = LongReads(timers, options.memory, lambda: store.scan_memory_bytes)
+        self.reads: Final = LongReads(timers, options.memory, lambda: store.counters.scan_memory_bytes)
         self.compact()  # the member may have stopped during a compaction
 
     def stop(self) -> None:
@@ -283,14 +283,16 @@ class BackgroundJobs:
         store, not_begun = self._store, self._not_begun
         if store.compact_revision > (not_begun[-1][0] if not_begun else store.intact_revision):
             not_begun.append((store.compact_revision, self._timers.time() + _WAIT_FOR_WATCHERS_SECONDS))
-        if store.compacting and not self._compacting:
+        if store.compactions.is_pending and not self._compacting:
             self._compacting = True
-            self._puts = store.puts
+            self._puts = store.counters.puts
             self._timers.call_later(0, lambda: self._run_or_stop_member(self._compact))
 
     def when_compacted(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` once the revisions of all applied compactions are durably removed."""
-        if self._compacting or self._store.compacting:  # the second one while a compaction is being applied
+        if (
+            self._compacting or self._store.compactions.is_pending
+        ):  # the second one while a compaction is being applied
             self._compaction_waiters.append((self._store.compact_revision, callback))
         else:
             self._store.backend.syncs.when_durable(partial(self._answer, callback))
@@ -299,22 +301,22 @@ class BackgroundJobs:
         if self._stopped:
             return
         store, waiters = self._store, self._compaction_waiters
-        work = store.compaction_work
+        work = store.compactions.work
         done = self._compact_slice()
         self.precedence.after_slice()
         if done:
             self._compacting = False
         else:
-            seconds = self._next_pause(store.compaction_work - work)
+            seconds = self._next_pause(store.compactions.work - work)
             self._timers.call_later(seconds, lambda: self._run_or_stop_member(self._compact))
-            if store.paused or not waiters or waiters[0][0] > store.finished_compact_revision:
+            if store.paused or not waiters or waiters[0][0] > store.compactions.finished_revision:
                 return
         if failpoint.enabled:
             failpoint.hit("compactBeforeSetFinishedCompact")
         store.commit()  # compacted revisions must not reappear after a crash
         if failpoint.enabled:
             failpoint.hit("compactAfterSetFinishedCompact")
-        while waiters and (done or waiters[0][0] <= store.finished_compact_revision):
+        while waiters and (done or waiters[0][0] <= store.compactions.finished_revision):
             store.backend.syncs.when_durable(partial(self._answer, waiters.popleft()[1]))
 
     def _answer(self, callback: Callable[[], None]) -> None:
@@ -327,7 +329,10 @@ class BackgroundJobs:
         that part of the pause, and so does an urgent compaction.
         """
         store = self._store
-        before, self._operations = self._operations, store.ranges + store.puts + store.deletes
+        before, self._operations = (
+            self._operations,
+            store.counters.ranges + store.counters.puts + store.counters.deletes,
+        )
         if store.paused:
             return limits.HASH_POLL_SECONDS
         if not self.is_throttled:
@@ -340,15 +345,15 @@ class BackgroundJobs:
     def _compact_slice(self) -> bool:
         """Run one slice, which may finish several small compactions. Returns True if none is left."""
         store, clock = self._store, self._timers.time
-        to_keep_up = (store.puts - self._puts) * COMPACTION_SECONDS_PER_PUT
-        self._puts = store.puts
+        to_keep_up = (store.counters.puts - self._puts) * COMPACTION_SECONDS_PER_PUT
+        self._puts = store.counters.puts
         lane = scheduler_of(self._timers).maintenance
         seconds = inf if self.precedence.is_urgent else max(COMPACTION_SLICE_SECONDS, to_keep_up)
         end = min(clock() + seconds, lane.end())
         while not self._waits_for_watchers() and not self._waits_for_syncs():
-            finished = store.finished_compact_revision
+            finished = store.compactions.finished_revision
             done = self.compaction_times.run(store, clock, end - clock(), self._compaction_batch)
-            if done or store.finished_compact_revision == finished or clock() >= end:
+            if done or store.compactions.finished_revision == finished or clock() >= end:
                 return done
         return False
 
@@ -362,7 +367,7 @@ class BackgroundJobs:
         store, not_begun = self._store, self._not_begun
         while not_begun and not_begun[0][0] <= store.intact_revision:
             not_begun.popleft()
-        if not not_begun or store.finished_compact_revision < store.intact_revision:
+        if not not_begun or store.compactions.finished_revision < store.intact_revision:
             return False
         revision, until = not_begun[0]
         return self._timers.time() < until and self._hub.catch_up.is_reading_before(revision)

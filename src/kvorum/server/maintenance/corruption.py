@@ -325,7 +325,7 @@ class CorruptionChecks:
         """
         log = self._log
         log.info("starting compact hash check", self._local, timeout=self._timeout)
-        hashes = self._store.compaction_hashes
+        hashes = self._store.compactions.hashes
         unchecked = sorted((at for at in hashes if at > self._checked_revision), reverse=True)
         compared = 0
         silent: dict[int, NoHash] = {}

@@ -178,12 +178,12 @@ class Defragmenter:
 
         def is_busy() -> bool:
             self._check_running()
-            return bool(store.compacting or store.must_wait() or store.backend.restarted_readers)
+            return bool(store.compactions.is_pending or store.must_wait() or store.backend.restarted_readers)
 
         with self._precedence.waiting("a defragmentation waits for compactions, a hash or a snapshot"):
             while True:
                 while is_busy():
-                    store.check_can_compact()
+                    store.compactions.check_can_finish()
                     await pause(self._timers, limits.HASH_POLL_SECONDS)
                 await turn.enter_async_context(process.turn_for(_PROGRAM))
                 if not is_busy():

@@ -91,7 +91,7 @@ class Precedence:
         self._problems: Final = problems
         self._log: Final = log
         self._holds: Final[list[Hold]] = []
-        self._finished = store.finished_compact_revision
+        self._finished = store.compactions.finished_revision
         """The compaction before the one that the next four fields describe."""
         self._urgent_bytes = 0
         self._urgent_since = inf
@@ -128,7 +128,7 @@ class Precedence:
         store, now = self._store, self._timers.time
         held, near_bytes = store.compact_revision, int(self._quota_bytes * limits.NEAR_QUOTA_START_SHARE)
         with self.waiting("a job waits for compactions before it begins again"):
-            await self._wait_while(lambda: store.finished_compact_revision < held)
+            await self._wait_while(lambda: store.compactions.finished_revision < held)
             if self.can_writes_wait():
                 end = now() + NEXT_COMPACTION_SECONDS
                 await self._wait_while(
@@ -139,10 +139,10 @@ class Precedence:
                     )
                 )
             following = store.compact_revision
-            await self._wait_while(lambda: store.finished_compact_revision < following)
+            await self._wait_while(lambda: store.compactions.finished_revision < following)
 
     async def _wait_while(self, condition: Callable[[], bool]) -> None:
-        while not self.is_stopped and not self._store.compaction_fault and condition():
+        while not self.is_stopped and not self._store.compactions.fault and condition():
             await pause(self._timers, limits.HASH_POLL_SECONDS)
 
     @contextmanager
@@ -196,17 +196,21 @@ class Precedence:
     def after_slice(self) -> None:
         """Apply the rule after a slice of a compaction, also if that could do nothing."""
         store, backend, quota = self._store, self._store.backend, self._quota_bytes
-        if self._finished != store.finished_compact_revision or not store.compacting:
-            self._finished, self._urgent_bytes, self._urgent_since = store.finished_compact_revision, 0, inf
+        if self._finished != store.compactions.finished_revision or not store.compactions.is_pending:
+            self._finished, self._urgent_bytes, self._urgent_since = (
+                store.compactions.finished_revision,
+                0,
+                inf,
+            )
             self._give_way_at = inf
             self._sizes.clear()
-        if not store.compacting or store.compaction_fault:
+        if not store.compactions.is_pending or store.compactions.fault:
             return
         if 0 < quota < 2 * backend.size:
             self._note_use(backend.quota_used_bytes)
         now = self._timers.time()
         is_overdue = now >= self._give_way_at
-        if (is_overdue or now >= self._urgent_since + GRACE_SECONDS) and store.skip_compaction_hash():
+        if (is_overdue or now >= self._urgent_since + GRACE_SECONDS) and store.compactions.skip_hash():
             self._log.info(_GIVES_WAY, job="the compaction's hash")
         for hold in self._holds:
             if hold.revision < store.compact_revision and hold not in self._waits:

@@ -127,8 +127,8 @@ class QuotaCompactor:
         used, needed = store.backend.quota_used_bytes, self._waiting.needed_bytes
         has_alarm = self._note_alarm(used)
         self._is_in_reach = used + _REACH_BYTES >= quota * _MEASURE_SHARE
-        store.check_can_compact()
-        if store.compacting:  # the size is about to fall
+        store.compactions.check_can_finish()
+        if store.compactions.is_pending:  # the size is about to fall
             if needed or has_alarm:
                 node.background_jobs.precedence.make_urgent()
             return

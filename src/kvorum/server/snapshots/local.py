@@ -145,9 +145,7 @@ class Snapshots:
         self._saving = False
         self._bytes_since_truncation = 0
         """Roughly how much the log in memory has grown since it last had its usual size."""
-        applied = [
-            entry for entry in raft.committed_after(last_index) if entry.index <= store.consistent_index
-        ]
+        applied = [entry for entry in raft.committed_after(last_index) if entry.index <= store.applied.index]
         self.new_bytes = sum(len(entry.data) for entry in applied)
         """The size of the entries that were committed since the last snapshot. The caller adds to it."""
         self.is_installing = False
@@ -212,13 +210,13 @@ class Snapshots:
 
         A member that was removed from a cluster of two is not: the other one may lead already.
         """
-        return _only_member(self._store.conf_state) == self._raft.id
+        return _only_member(self._store.applied.conf_state) == self._raft.id
 
     def _in_flight(self) -> bool:
         return self._was_sent_recently() and not self.have_all_caught_up
 
     def _conf_state(self) -> ConfState:
-        return decode_conf_state(self._store.conf_state)
+        return decode_conf_state(self._store.applied.conf_state)
 
     def _truncate_log(self, index: int) -> None:
         """Drop entries up to ``index`` from memory; the log on disk keeps them until the next snapshot.
@@ -228,7 +226,7 @@ class Snapshots:
         """
         if index < self._raft.first_index:
             return
-        assert index <= self._store.consistent_index, "only applied entries leave the log"
+        assert index <= self._store.applied.index, "only applied entries leave the log"
         self._raft.create_snapshot(index, self._conf_state())
         self._raft.compact(index)
         self._truncated_to = index
@@ -236,7 +234,7 @@ class Snapshots:
             self._bytes_since_truncation = 0
 
     def _take(self, index: int) -> None:
-        assert self._index <= index <= self._store.consistent_index, "a snapshot has only applied entries"
+        assert self._index <= index <= self._store.applied.index, "a snapshot has only applied entries"
         self._saving = True
         self._bytes_since_truncation += self.new_bytes
         self.new_bytes = 0
@@ -248,7 +246,7 @@ class Snapshots:
         )
         # The log will begin after ``index``, so the backend must durably hold everything before that.
         self._store.commit()
-        snapshot = Snapshot(metadata=SnapshotMetadata(self._conf_state(), index, self._store.term))
+        snapshot = Snapshot(metadata=SnapshotMetadata(self._conf_state(), index, self._store.applied.term))
         self._store.backend.syncs.when_durable(lambda: self._save(snapshot))
 
     def _save(self, snapshot: Snapshot) -> None:

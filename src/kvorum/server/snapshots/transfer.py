@@ -381,7 +381,7 @@ class SnapshotSource:
         from kvorum.server.snapshots import small_backup  # imported late, because a start does not need it
 
         async def export(file: BinaryIO) -> tuple[ExportResult, bytes]:
-            applied = self._store.revision, self._store.consistent_index
+            applied = self._store.revision, self._store.applied.index
             await commit_applied(self._store)
             exported = await small_backup.export_in_member(self._store.backend, file)
             _check_contents(exported, b"", *applied)
@@ -411,7 +411,7 @@ class SnapshotSource:
     async def _export_records(self, v2_form: str) -> ExportedSnapshot:
         """Start the process that streams the records, and read what it writes before them."""
         module = "kvorum.storage.snapshot.export_records"
-        applied = self._store.revision, self._store.consistent_index
+        applied = self._store.revision, self._store.applied.index
         async with AsyncExitStack() as running:
             with _reader_attempts(self._store) as attempts:
                 for _ in attempts:
@@ -450,7 +450,7 @@ class SnapshotSource:
     async def _export(self, v2_form: str, file: BinaryIO | None = None) -> tuple[ExportResult, bytes]:
         """Write the database to a file, if there is one. Returns the v2 tree (``export_bbolt.v2_tree``)."""
         files = [] if file is None else [file.fileno()]
-        applied = self._store.revision, self._store.consistent_index
+        applied = self._store.revision, self._store.applied.index
         run = _run_reader_of_deleted if self.deleted_files() else _run_reader
         done = await run(self._store, "kvorum.storage.snapshot.export_bbolt", [v2_form], files)
         _check_export(done)
@@ -581,7 +581,7 @@ class SnapshotSink:
 
     def _drop_stale(self) -> None:
         """Discard the databases that are not newer than the store."""
-        for index in [index for index in self._prepared if index <= self._store.consistent_index]:
+        for index in [index for index in self._prepared if index <= self._store.applied.index]:
             self.discard(index)
 
     def _remove(self, received: "_ReceivedStore") -> None:

@@ -249,7 +249,7 @@ class TreeAgreement:
         node, store = self._node, self._v2.store
         while node.position.applied_index < log_index or node.store.must_wait():
             await pause(node.timers, limits.HASH_POLL_SECONDS)
-        summary = TreeSummary(node.store.consistent_index, store.index, comparison.is_unused(store))
+        summary = TreeSummary(node.store.applied.index, store.index, comparison.is_unused(store))
         with closing(comparison.hash_tree(store)) as steps:
             while store.index == summary.v2_index and store.changed_at <= summary.log_index:
                 try:
@@ -317,7 +317,7 @@ class TreeAgreement:
 
     def _note_replaced(self) -> None:
         """Keep the archive and the other members from replaying the log, which leads to the old tree."""
-        index = self._v2.replaced_at = self._node.store.consistent_index
+        index = self._v2.replaced_at = self._node.store.applied.index
         self._drop_log(index)
 
     def _save_values(self, tree: V2Store, changed_at: int) -> str:

@@ -94,7 +94,7 @@ class V2Server:
     ) -> None:
         position, reads, tables = proposer.position, reader.linearizable, reader.store
         self.store: Final = V2Store(
-            tables, wall_clock, log_index=lambda: tables.consistent_index, long_keys=long_keys
+            tables, wall_clock, log_index=lambda: tables.applied.index, long_keys=long_keys
         )
         self.applier: Final = V2Applier(self.store, cluster)
         self.members: Final = V2Members(self.store)

@@ -1,6 +1,6 @@
 """The multi-version store: applied changes are written here, and reads are answered from here.
 
-- ``store``: the keyspace and its revisions; ``write``: its transactions
+- ``store``: the keyspace and its revisions; ``write``: its transactions; ``applied``: its place in the log
 - ``index``: key -> revisions, in memory and sans-IO; ``key_log``: its recent creations and deletions
 - ``backend``: revision -> KeyValue, in LMDB, and the tables of other packages
 - ``records``: verifies every record that is read; ``checksum``, ``file_format``: what it verifies

@@ -7,11 +7,12 @@ replaces the store, the scan raises ``StoreReplacedError``, and its reader must 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from bisect import bisect_left
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.base.steps import Steps
-from kvorum.storage.mvcc.backend import take_batch
+from kvorum.storage.mvcc.backend import Backend, take_batch
 from kvorum.storage.mvcc.index import key_value_in
 from kvorum.storage.mvcc.key_log import count_within
 from kvorum.storage.mvcc.keyvalue import key_of, without_value
@@ -29,6 +30,7 @@ FETCHED_AT_ONCE: Final = 64
 _CHANGES_PER_KEY: Final = 8
 """A count at an old revision compares this many created or deleted keys in the time that one lookup takes."""
 _SAMPLE_DISTANCE: Final = 31
+_BATCH_RECORDS: Final = 256
 _RECORDS_PER_KEY: Final = 3
 """An unordered scan reads all records of the store if there are at most this many per key of its range.
 
@@ -58,7 +60,7 @@ def main_of_read(store: Store, current: int, revision: int) -> int:
         return current
     if revision > current:
         raise FutureRevisionError
-    if revision < store.compact_revision:
+    if revision < store.compactions.revision:
         raise CompactedError
     return revision
 
@@ -129,7 +131,7 @@ class Scan:
         self._position: bytes | None = None
         """Where ``read_unordered`` continues in the revision tree; None until it reads from there."""
         self._open = True
-        store.pin(main)
+        store.compactions.pin(main)
 
     @property
     def done(self) -> bool:
@@ -258,7 +260,7 @@ class Scan:
 
     def count_memory(self, size: int) -> None:
         """Report memory that the reader keeps beyond this step. A negative size reports that it is freed."""
-        self.store.scan_memory_bytes += size
+        self.store.counters.scan_memory_bytes += size
 
     def read_unordered(self, wanted: Callable[[bytes], bool] | None = None) -> list[bytes]:
         """Return the next KeyValues, in any order. Do not combine it with the other ways to read.
@@ -349,10 +351,46 @@ class Scan:
         """Allow compactions to continue."""
         if self._open:
             self._open = False
-            self.store.unpin(self.main)
+            self.store.compactions.unpin(self.main)
 
     def __enter__(self) -> Scan:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+@final
+class HistoryPass:
+    """Reads the revision tree in order and in steps, between which the store may write and commit.
+
+    ``position`` is a lower bound of the revisions that are left.
+    """
+
+    __slots__ = ("_backend", "position")
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend: Final = backend
+        self.position = b""
+
+    def step(self, end: bytes, count: int) -> Iterator[tuple[list[bytes], list[bytes]]]:
+        """Yield up to ``count`` records before ``end`` as ``TableRecords.batches`` does, fewer if large.
+
+        After the last one, ``position`` is ``end``.
+        """
+        backend, size = self._backend, 0
+        for revisions, stored in backend.keys.batches(backend.txn, self.position, min(count, _BATCH_RECORDS)):
+            taken = min(count, len(revisions) if revisions[-1] < end else bisect_left(revisions, end))
+            if taken < len(revisions):
+                if taken:
+                    yield revisions[:taken], stored[:taken]
+                self.position = min(revisions[taken], end)
+                return
+            yield revisions, stored
+            self.position = revisions[-1] + b"\0"
+            count -= taken
+            for value in stored:
+                size += len(value)
+            if not count or size >= STEP_BYTES:
+                return
+        self.position = end

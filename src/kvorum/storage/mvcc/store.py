@@ -6,14 +6,14 @@ LMDB transaction. A read takes revisions from the index and fetches their bytes 
 bytes are passed on without being parsed. (etcd: ``server/mvcc/kvstore.go``, ``kvstore_txn.go``.)
 
 A change is not durable by itself: the Raft log protects acknowledged writes, and ``commit_if_due`` makes the
-database follow. Set ``consistent_index`` (and ``term``) before applying the changes of an entry, and commit
-only between entries. Every commit writes both into the same LMDB transaction as the data.
+database follow. Set the position ``applied`` before applying the changes of an entry, and commit only between
+entries. Every commit includes the position (``applied.py``).
 
 A snapshot from another member replaces all contents at once (``maintenance/``). The ``Store`` object, its
 tables, its index and its backend stay valid and hold the new contents.
 
 Work that grows with the keyspace runs in slices, which the event loop schedules between other work:
-``compaction_step`` and the hash jobs (``maintenance/compaction.py``, ``maintenance/hash.py``).
+``Compactions.step`` and the hash jobs (``maintenance/compaction.py``, ``maintenance/hash.py``).
 
 Invariants (``check_invariants``): ``compact_revision`` <= ``revision``; every revision in the index has a
 record in the tree; every record has a revision in the index, except those that a running compaction has yet
@@ -25,7 +25,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
-from itertools import chain
 from typing import Final, Unpack, final
 
 from kvorum.base.keyset import KeySet, group_keys
@@ -41,31 +40,34 @@ from kvorum.base.limits import (
 )
 from kvorum.base.steps import interruptible
 from kvorum.runtime import failpoint, garbage
-from kvorum.storage.mvcc.backend import (
-    CONF_STATE,
-    CONSISTENT_INDEX,
-    FINISHED_COMPACT,
-    SCHEDULED_COMPACT,
-    TERM,
-    Backend,
-    Table,
-)
-from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
-from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
+from kvorum.storage.mvcc.applied import AppliedPosition
+from kvorum.storage.mvcc.backend import Backend, Table
+from kvorum.storage.mvcc.checksum import KEY_TABLE
+from kvorum.storage.mvcc.errors import DamagedDatabaseError
 from kvorum.storage.mvcc.index import KeyIndex
 from kvorum.storage.mvcc.keyvalue import key_of
-from kvorum.storage.mvcc.maintenance.compaction import Compaction
+from kvorum.storage.mvcc.maintenance.compaction import Compactions
 from kvorum.storage.mvcc.maintenance.hash import HashJob, HashKvJob, HashKvResult
 from kvorum.storage.mvcc.maintenance.install import PreparedStore, put_in_place
-from kvorum.storage.mvcc.revision import etcd_key, from_etcd_key, main_of, pack_revision, revision
+from kvorum.storage.mvcc.revision import main_of, pack_revision
 from kvorum.storage.mvcc.revision_list import RevisionList
 from kvorum.storage.mvcc.scan import CompactedError, FutureRevisionError
 from kvorum.storage.mvcc.sync_record import Sync
-from kvorum.storage.mvcc.unfinished import UNFINISHED_REVISION, remove_unfinished
-from kvorum.storage.mvcc.view import RangeOptions, RangeResult, ReadView, Statistics
+from kvorum.storage.mvcc.unfinished import remove_unfinished
+from kvorum.storage.mvcc.view import RangeOptions, RangeResult, ReadView
 from kvorum.storage.mvcc.write import WriteTxn
 
-_NO_COMPACTION: Final = -1
+
+@final
+class Counters:
+    """Totals since the store was opened. Operations are counted as in etcd's mvcc metrics."""
+
+    __slots__ = ("deletes", "put_bytes", "puts", "ranges", "scan_memory_bytes", "txns")
+
+    def __init__(self) -> None:
+        self.puts = self.put_bytes = self.deletes = self.ranges = self.txns = 0
+        self.scan_memory_bytes = 0
+        """The sum of all calls of ``Scan.count_memory``. Its change during a step belongs to that read."""
 
 
 @final
@@ -73,39 +75,20 @@ class Store:
     """The keyspace. All methods run on one thread; other threads read through ``Backend.snapshot``."""
 
     __slots__ = (
-        "_compactions",
-        "_consistent_written",
         "_freeze_above",
-        "_has_part",
         "_is_abandoned",
-        "_meta",
         "_restored_keys",
         "_writing",
+        "applied",
         "backend",
-        "compact_revision",
-        "compacted_revisions",
-        "compaction_fault",
-        "compaction_hashes",
-        "compaction_work",
-        "compactions_held",
-        "conf_state",
-        "consistent_index",
-        "deletes",
-        "finished_compact_revision",
+        "compactions",
+        "counters",
         "generation",
         "index",
-        "intact_revision",
         "is_awaited",
         "paused",
-        "pinned_revisions",
-        "put_bytes",
-        "puts",
-        "ranges",
         "restored_leases",
         "revision",
-        "scan_memory_bytes",
-        "term",
-        "txns",
     )
 
     def __init__(self, backend: Backend, with_keys: bool = True) -> None:
@@ -116,52 +99,24 @@ class Store:
         """
         self.backend: Final = backend
         self.index: Final = KeyIndex()
-        self._meta: Final = backend.table(META_TABLE)
+        self.applied: Final = AppliedPosition(backend)
+        self.counters: Final = Counters()
         self.generation = 0
         """How often a snapshot has replaced the contents."""
         self.revision = 1
         """The revision of the last transaction that changed something; 1 for an empty store."""
-        self.compact_revision = _NO_COMPACTION
-        """The last revision that a compaction was requested for, -1 before the first. Older ones are gone."""
-        self.compaction_hashes: Final[dict[int, HashKvResult]] = {}
-        """The hashes of the last compactions by their revisions, each from before it deleted anything. Their
-        ``compact_revision`` is that of the compaction before."""
-        self.intact_revision = _NO_COMPACTION
-        """The last revision whose compaction has begun. Watchers that catch up can read on from it."""
-        self.finished_compact_revision = _NO_COMPACTION
-        """The last revision whose compaction is complete."""
         self.restored_leases: LargeDict[int] = LargeDict()
         """Keys with leases that were found when the store was opened."""
-        self.puts = self.deletes = self.ranges = self.txns = self.compacted_revisions = self.put_bytes = 0
-        self.scan_memory_bytes = 0
-        """The sum of all calls of ``Scan.count_memory``. Its change during a step belongs to that read."""
-        self.compaction_work = 0
-        """The changes that compactions have visited, plus those deleted, plus one for each slice."""
-        self.compaction_fault = ""
-        """The damage that a compaction has met. No compaction can continue then."""
-        self.compactions_held = 0
-        """Number of running jobs for which compactions wait."""
         self._writing: WriteTxn | None = None
         self._is_abandoned = False
         """Whether the index has a part of a transaction that will never end."""
-        self.pinned_revisions: dict[int, int] = {}
-        """Revision -> number of readers. Compactions at a higher revision wait for these readers."""
         self.paused = False
         """Whether a transaction is open that continues in a later turn of the event loop. Until it ends,
         nothing can be committed, and other readers see the revision before it."""
         self.is_awaited = False
         """Whether a job has found the store paused, and waits. ``ApplyQueue`` resets it."""
         self._freeze_above = 0
-        self._compactions: list[Compaction] = []
-        self.consistent_index = 0
-        """Index of the last applied Raft entry."""
-        self.term = 0
-        """Term of that entry."""
-        self.conf_state = b""
-        """The Raft configuration, serialized by ``raft.codec``."""
-        self._consistent_written = (0, 0, b"")
-        self._has_part = False
-        """Whether the last commit contains a part of an unfinished revision."""
+        self.compactions: Final = Compactions(self)
         remove_unfinished(backend)
         for table in backend.file.tables.values():
             if table is not backend.keys:
@@ -248,27 +203,18 @@ class Store:
         Args:
             newest_revision: the main revision of the newest record, 0 if there is none.
         """
-        get = self._meta.get
-        self.consistent_index = int.from_bytes(get(CONSISTENT_INDEX) or b"", "big")
-        self.term = int.from_bytes(get(TERM) or b"", "big")
-        self.conf_state = get(CONF_STATE) or b""
-        self._consistent_written = (self.consistent_index, self.term, self.conf_state)
-        self.finished_compact_revision = self._marker(FINISHED_COMPACT)
-        scheduled = self._marker(SCHEDULED_COMPACT)
-        self.compact_revision = self.intact_revision = max(self.finished_compact_revision, scheduled)
-        self.index.forget_changes(self.compact_revision)
+        self.applied.load()
+        self.compactions.load()
         # The newest records may all have been tombstones that a compaction removed.
-        self.revision = max(1, self.compact_revision, newest_revision)
-        if scheduled > self.finished_compact_revision:
-            self._compactions.append(Compaction(self, scheduled, None))
+        self.revision = max(1, self.compactions.revision, newest_revision)
 
     def install(self, prepared: PreparedStore) -> None:
         """Replace all contents by a database that ``install.prepare`` has opened, and make this durable.
 
-        Uncommitted changes are dropped, since the snapshot includes them. ``revision``, ``consistent_index``,
-        ``term`` and ``conf_state`` take the values of the new contents. Tables and the index that other
-        objects hold stay valid; read views do not. HashKV jobs start again, and pending compactions count as
-        done. ``prepared`` then holds the old contents; call its ``dispose``.
+        Uncommitted changes are dropped, since the snapshot includes them. ``revision``, ``applied`` and
+        ``compactions`` take the values of the new contents. Tables and the index that other objects hold stay
+        valid; read views do not. HashKV jobs start again, and pending compactions count as done. ``prepared``
+        then holds the old contents; call its ``dispose``.
 
         Raises:
             BackendError: the disk failed. Either file may be in place then, and each is complete.
@@ -279,16 +225,10 @@ class Store:
         self.backend.swap_contents(other.backend)
         self.backend.key_value_bytes = other.backend.key_value_bytes
         self.index.swap_contents(other.index)
-        replaced, self._compactions = self._compactions, []
-        self.compaction_hashes.clear()
-        self.compaction_fault = ""
         self._load_position(other.revision)
-        self._has_part = self._is_abandoned = False
+        self._is_abandoned = False
         self.generation += 1
         self._freeze_keys()
-        for job in replaced:
-            if job.on_done is not None:
-                job.on_done()
 
     def take_leases(self) -> tuple[LargeDict[int], dict[bytes, KeySet]]:
         """Return ``restored_leases``, and the keys of each lease, for the lessor. The store forgets them."""
@@ -296,39 +236,15 @@ class Store:
         self.restored_leases, self._restored_keys = LargeDict(), {}
         return taken
 
-    def _marker(self, name: bytes) -> int:
-        value = self._meta.get(name)
-        if value is None:
-            return _NO_COMPACTION
-        try:
-            return main_of(from_etcd_key(value))
-        except ValueError as error:
-            raise BackendError(f"meta/{name.decode()} is not a revision: {value!r}") from error
-
     # --- durability ---------------------------------------------------------------------------------------
 
     def _write_consistent_index(self) -> None:
-        if self._writing is not None:
-            self._has_part = True
-            self._meta.put(UNFINISHED_REVISION, pack_revision(self._writing.main, 0))
-        elif self._has_part:
-            self._has_part = False
-            self._meta.delete(UNFINISHED_REVISION)
-        self.backend.syncs.index = self.consistent_index
-        now = (self.consistent_index, self.term, self.conf_state)
-        if now == self._consistent_written:
-            return
-        assert now[0] >= self._consistent_written[0] or not self.backend.syncs.is_deferred, "applied twice"
-        self._meta.put(CONSISTENT_INDEX, self.consistent_index.to_bytes(8, "big"))
-        self._meta.put(TERM, self.term.to_bytes(8, "big"))
-        if self.conf_state != self._consistent_written[2]:
-            self._meta.put(CONF_STATE, self.conf_state)
-        self._consistent_written = now
+        self.applied.write(0 if self._writing is None else self._writing.main)
 
     @property
     def dirty(self) -> bool:
         """Whether there are uncommitted changes."""
-        return self.backend.pending > 0 or self.consistent_index != self._consistent_written[0]
+        return self.backend.pending > 0 or self.applied.index != self.applied.written_index
 
     def commit(self) -> None:
         """Commit everything applied so far, together with the consistent index.
@@ -364,10 +280,11 @@ class Store:
         writing = self._writing
         if writing is None or writing.size_bytes + self.backend.pending_bytes < COMMIT_PART_BYTES:
             return False
-        entry = self.consistent_index, self.term
-        self.consistent_index, self.term = index, term
+        applied = self.applied
+        entry = applied.index, applied.term
+        applied.index, applied.term = index, term
         self.backend.commit()
-        self.consistent_index, self.term = entry
+        applied.index, applied.term = entry
         writing.part_committed()
         if failpoint.enabled:
             failpoint.hit("backend_after_part")
@@ -422,12 +339,13 @@ class Store:
             backend = self.backend
             backend.pending += len(changes)
             backend.pending_bytes += txn.size_bytes
-        self.puts += txn.puts
-        self.put_bytes += txn.put_bytes
-        self.deletes += txn.deletes
-        self.ranges += txn.ranges
+        counters = self.counters
+        counters.puts += txn.puts
+        counters.put_bytes += txn.put_bytes
+        counters.deletes += txn.deletes
+        counters.ranges += txn.ranges
         if txn.puts + txn.deletes + txn.ranges > 1:
-            self.txns += 1
+            counters.txns += 1
 
     def txn_rolled_back(self, txn: WriteTxn) -> None:
         """Record that a transaction ended without changes (called by WriteTxn.rollback)."""
@@ -472,16 +390,6 @@ class Store:
             return -1 if self._is_abandoned else self.revision
         return -1 if self.paused else self._writing.revision
 
-    def pin(self, revision: int) -> None:
-        """Keep everything that can be read at a revision until ``unpin``."""
-        self.pinned_revisions[revision] = self.pinned_revisions.get(revision, 0) + 1
-
-    def unpin(self, revision: int) -> None:
-        """Allow compactions to remove what only this reader needed."""
-        self.pinned_revisions[revision] -= 1
-        if not self.pinned_revisions[revision]:
-            del self.pinned_revisions[revision]
-
     def abandon_write(self) -> None:
         """Drop the open transaction without undoing it: the database has failed, or ``install`` must
         follow. Until then, readers see the revision before it."""
@@ -504,7 +412,7 @@ class Store:
 
     def kv_at(self, key: bytes, revision: int) -> bytes | None:
         """Return a key's KeyValue at a revision, not before ``intact_revision``; None if it has none."""
-        self.ranges += 1
+        self.counters.ranges += 1
         packed = self.index.get_at(key, revision)
         return None if packed is None else self.record(packed)
 
@@ -514,11 +422,20 @@ class Store:
 
     # --- compaction and hashes ----------------------------------------------------------------------------
 
-    def compact(self, revision: int, on_done: Callable[[], None] | None = None) -> None:
+    @property
+    def compact_revision(self) -> int:
+        """The oldest revision that can be read; -1 before the first compaction."""
+        return self.compactions.revision
+
+    @property
+    def intact_revision(self) -> int:
+        """The oldest revision from which watchers that catch up can read on."""
+        return self.compactions.begun_revision
+
+    def compact(self, revision: int) -> None:
         """Schedule the removal of what cannot be seen at or after a revision.
 
-        ``compaction_step`` does the work, and ``on_done`` is called when it is complete. Reads below the
-        revision fail from now on.
+        ``Compactions.step`` does the work. Reads below the revision fail from now on.
 
         Raises:
             CompactedError: the revision is not above the last compaction's.
@@ -528,11 +445,7 @@ class Store:
             raise CompactedError
         if revision > self.revision:
             raise FutureRevisionError
-        previous = None if self._compactions else self.compact_revision
-        self.compact_revision = revision
-        self.index.forget_changes(revision)
-        self._meta.put(SCHEDULED_COMPACT, _marker_bytes(revision))
-        self._compactions.append(Compaction(self, revision, on_done, previous))
+        self.compactions.schedule(revision)
 
     def skip_revisions(self, count: int) -> None:
         """Continue ``count`` revisions later, and compact everything before (tools).
@@ -544,79 +457,6 @@ class Store:
         self.backend.table(KEY_TABLE).put(packed, b"")
         self.index.put(b"", packed)
         self.compact(self.revision)
-
-    @property
-    def compacting(self) -> bool:
-        """Whether a compaction is pending or running."""
-        return bool(self._compactions)
-
-    def compaction_step(self, budget_seconds: float, clock: Callable[[], float], *, batch: int = 0) -> bool:
-        """Work on the oldest pending compaction for about ``budget_seconds``; return True when none is left.
-
-        If ``batch`` is not 0, the step visits at most that many changes.
-
-        It commits after changing many pages. It makes no progress during a defragmentation, or while a
-        reader or a HashKV job pins a revision below the compaction's, or after it has met a damaged record.
-
-        Raises:
-            BackendError: the disk failed.
-        """
-        if self.must_wait():
-            return False
-        if not self._compactions:
-            return True
-        job = self._compactions[0]
-        if self.compaction_fault:
-            return False
-        if self.compactions_held or any(revision < job.revision for revision in self.pinned_revisions):
-            return False
-        assert self.finished_compact_revision < job.revision <= self.compact_revision, "compacted in order"
-        self.intact_revision = job.revision
-        self.compaction_work += 1
-        try:
-            is_done = job.step(clock() + budget_seconds, clock, batch)
-        except DamagedDatabaseError as error:
-            if self.backend.has_failed:
-                raise
-            self.compaction_fault = error.fault
-            return False
-        if is_done:
-            assert not any(job.backlog()), "a finished compaction has deleted all that left the index"
-            self._meta.put(FINISHED_COMPACT, _marker_bytes(job.revision))
-            self.finished_compact_revision = job.revision
-            del self._compactions[0]
-            if job.on_done is not None:
-                job.on_done()
-        return not self._compactions
-
-    def skip_compaction_hash(self) -> bool:
-        """Let the running compaction free its space sooner. Returns whether it has given up its hash."""
-        return bool(self._compactions) and self._compactions[0].skip_hash()
-
-    def check_can_compact(self) -> None:
-        """Raise DamagedDatabaseError if the pending compactions will never end."""
-        if self.compaction_fault:
-            raise DamagedDatabaseError(self.backend.path, self.compaction_fault)
-
-    def revisions_compacted(self, count: int, pages: int) -> None:
-        """Count revisions that a compaction has deleted from the open transaction, and their pages."""
-        self.compacted_revisions += count
-        self.compaction_work += count
-        self.backend.note_changes(count, pages * self.backend.change_bytes)
-
-    def hold_compactions(self) -> None:
-        """Keep compactions waiting until ``release_compactions``, for a defragmentation."""
-        self.compactions_held += 1
-
-    def release_compactions(self) -> None:
-        """Let compactions continue if nothing else holds them."""
-        self.compactions_held -= 1
-
-    def compact_now(self) -> None:
-        """Run all pending compactions to the end, however long that takes (tools and tests)."""
-        while not self.compaction_step(1.0, _stopped_clock):
-            self.check_can_compact()
-            assert not self.compactions_held, "a defragmentation is running"
 
     def hash_kv_job(self, revision: int = 0) -> HashKvJob:
         """Begin a HashKV at a revision, 0 for the current one; see ``maintenance/hash.py``.
@@ -654,35 +494,16 @@ class Store:
 
     # --- looking inside -----------------------------------------------------------------------------------
 
-    def statistics(self) -> Statistics:
-        """Return sizes and counters for metrics and status."""
-        backend = self.backend
-        return Statistics(
-            keys=len(self.index),
-            revision=self.revision,
-            compact_revision=self.compact_revision,
-            size=backend.size,
-            size_in_use=backend.size_in_use,
-            map_bytes=backend.map_bytes,
-            pending=backend.pending,
-            commits=backend.commits,
-            last_commit_seconds=backend.commit_seconds,
-            puts=self.puts,
-            deletes=self.deletes,
-            ranges=self.ranges,
-            txns=self.txns,
-            compacted_revisions=self.compacted_revisions,
-        )
-
     def check_invariants(self) -> None:
         """Assert the invariants of the module docstring; reads the whole store."""
-        assert _NO_COMPACTION <= self.finished_compact_revision <= self.intact_revision
-        assert self.intact_revision <= self.compact_revision <= self.revision
+        compactions = self.compactions
+        assert -1 <= compactions.finished_revision <= compactions.begun_revision
+        assert compactions.begun_revision <= compactions.revision <= self.revision
         self.index.check_invariants()
         indexed: dict[bytes, bytes] = {}
         for key, history in self.index.history():
             indexed.update((history[at : at + 12], key) for at in range(0, len(history), 12))
-        doomed = set(chain.from_iterable([job.backlog() for job in self._compactions]))
+        doomed = compactions.backlog()
         uncounted = self.backend.key_value_bytes
         for packed, kv in self.backend.keys.iterate(self.backend.txn, is_whole=True):
             uncounted -= len(kv)
@@ -693,11 +514,3 @@ class Store:
                 )
         assert not indexed, f"revisions without records: {indexed}"
         assert not uncounted, f"the size of the records is wrong by {uncounted} bytes"
-
-
-def _marker_bytes(main: int) -> bytes:
-    return etcd_key(revision(main, 0))
-
-
-def _stopped_clock() -> float:
-    return 0.0

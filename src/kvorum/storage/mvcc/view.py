@@ -1,8 +1,7 @@
-"""Reads of the store: range results, statistics, and ``ReadView``, the store at its current revision."""
+"""Reads of the store: range results and ``ReadView``, the store at its current revision."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypedDict, final
 
 from kvorum.base.steps import finish
@@ -48,26 +47,6 @@ class RangeOptions(TypedDict, total=False):
     """Return no KeyValues."""
     keys_only: bool
     """Return KeyValues without values."""
-
-
-@dataclass(frozen=True, slots=True)
-class Statistics:
-    """The store at one moment. Totals count operations since it was opened, as etcd's mvcc metrics do."""
-
-    keys: int
-    revision: int
-    compact_revision: int
-    size: int
-    size_in_use: int
-    map_bytes: int
-    pending: int
-    commits: int
-    last_commit_seconds: float
-    puts: int
-    deletes: int
-    ranges: int
-    txns: int
-    compacted_revisions: int
 
 
 def read_range(
@@ -157,12 +136,12 @@ class ReadView:
 
     def __enter__(self) -> ReadView:
         self._held = True
-        self.store.pin(self.revision)
+        self.store.compactions.pin(self.revision)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._held = False
-        self.store.unpin(self.revision)
+        self.store.compactions.unpin(self.revision)
 
     def _check(self) -> Store:
         """Return the store if the view is still valid."""
@@ -176,7 +155,7 @@ class ReadView:
     @property
     def compact_revision(self) -> int:
         """Older revisions than this cannot be read."""
-        return self.store.compact_revision
+        return self.store.compactions.revision
 
     @property
     def database_bytes(self) -> int:
@@ -194,7 +173,7 @@ class ReadView:
     def read_key(self, key: bytes, revision: int) -> bytes | None:
         """Return what a range of one key finds at a revision, 0 for the view's. Raises as ``range``."""
         store = self._check()
-        store.ranges += 1
+        store.counters.ranges += 1
         if not revision and store.head == self.revision:
             return store.get(key)
         return read_key(store, self.revision, key, revision)
@@ -209,7 +188,7 @@ class ReadView:
         A revision outside the history is returned as it is.
         """
         store = self._check()
-        oldest = max(store.compact_revision, 1)
+        oldest = max(store.compactions.revision, 1)
         if not oldest < revision <= self.revision:
             return revision
         found = store.index.newest_before(key, after_main(revision))
@@ -228,13 +207,13 @@ class ReadView:
     def small_range(self, key: bytes, range_end: bytes, limit: int) -> RangeResult | None:
         """Call ``read_small_range`` for this view."""
         store = self._check()
-        store.ranges += 1
+        store.counters.ranges += 1
         return read_small_range(store, self.revision, key, range_end, limit)
 
     def scan(self, key: bytes, range_end: bytes, revision: int = 0, *, backwards: bool = False) -> Scan:
         """Begin to read a range in steps."""
         store = self._check()
-        store.ranges += 1
+        store.counters.ranges += 1
         return Scan(store, self.revision, key, range_end, revision, backwards)
 
     def range(
@@ -249,5 +228,5 @@ class ReadView:
     ) -> RangeResult:
         """Read as ``Store.range`` does, at this view's revision."""
         store = self._check()
-        store.ranges += 1
+        store.counters.ranges += 1
         return read_range(store, self.revision, key, range_end, limit, revision, count_only, keys_only)

@@ -74,7 +74,7 @@ def back_up_directory(
         store = Store.open(str(copy), clock=time.monotonic, synced=False)
         try:
             metadata = _make_new_cluster(store, old, entries, peer_urls, bump)
-            state = HardState(store.term, NONE, store.consistent_index)
+            state = HardState(store.applied.term, NONE, store.applied.index)
         finally:
             store.close()
         write_etcd_files(folders, copy, metadata, state, (), with_v3=with_v3)
@@ -183,5 +183,5 @@ def _make_new_cluster(
     # The new cluster has no version yet, so that every release of etcd accepts it.
     cluster.clear_version()
     v2.clear_version()
-    store.conf_state = encode_conf_state(ConfState((new_id,)))
+    store.applied.conf_state = encode_conf_state(ConfState((new_id,)))
     return Metadata(NodeID=new_id, ClusterID=request_ids.cluster_id([new_id]))

@@ -285,7 +285,7 @@ def _dump_keys(words: Words, params: Params) -> None:
     data = _data_dir(_path(words), params)
     with data.locked(), data.store() as store:
         (dump_history if params["history"] else dump_keys)(store, chosen, _write)
-        _warn_of_later_entries(data, store.consistent_index)
+        _warn_of_later_entries(data, store.applied.index)
 
 
 def _warn_of_later_entries(data: DataDir, index: int) -> None:
@@ -306,7 +306,7 @@ def _hashkv(words: Words, params: Params) -> None:
         data = _data_dir(path, params)
         with data.locked(), data.store() as store:
             result = store.hash_kv(params["rev"])
-            _warn_of_later_entries(data, store.consistent_index)
+            _warn_of_later_entries(data, store.applied.index)
     else:
         result = hash_file(_existing(path), params["rev"])
     numbers = (result.hash, result.hash_revision, result.compact_revision)

@@ -39,8 +39,9 @@ def read_status(data: DataDir) -> MemberStatus:
         DataDirError, BackendError, WalError, OSError: They cannot be read.
     """
     with data.store() as store:
-        statistics, digest = store.statistics(), store.hash_kv()
-        applied, compacted = store.consistent_index, store.compact_revision
+        size, size_in_use = store.backend.size, store.backend.size_in_use
+        revision, keys, digest = store.revision, len(store.index), store.hash_kv()
+        applied, compacted = store.applied.index, store.compact_revision
     scan = LogScan(data.wal)
     reader = scan.reader
     metadata = Metadata.FromString(reader.metadata or b"")
@@ -49,11 +50,11 @@ def read_status(data: DataDir) -> MemberStatus:
         member_id=f"{metadata.NodeID:x}",
         cluster_id=f"{metadata.ClusterID:x}",
         hash=digest.hash,
-        revision=statistics.revision,
+        revision=revision,
         compact_revision=compacted,
-        keys=statistics.keys,
-        size=statistics.size,
-        size_in_use=statistics.size_in_use,
+        keys=keys,
+        size=size,
+        size_in_use=size_in_use,
         consistent_index=applied,
         raft_term=reader.state.term,
         raft_commit=reader.state.commit,

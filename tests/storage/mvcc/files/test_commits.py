@@ -82,10 +82,10 @@ def test_a_failed_compaction_is_finished_after_a_restart(path, name):
     store.compact(3)
     store.commit()
     with failing_at(name):
-        store.compact_now()
+        store.compactions.finish()
     store.backend.abandon()
     with closing(Store.open(path, clock=float, synced=False)) as store:
-        store.compact_now()
+        store.compactions.finish()
         assert (store.backend.count_records(), store.get(b"k")[-3:]) == (1101, b"new")
 
 
@@ -147,18 +147,23 @@ def test_the_table_of_a_new_file_acts_as_that_of_a_backend(path):
 def test_a_store_commits_its_position_when_that_is_due(path):
     took, options = [], {"batch_interval_seconds": 5.0, "batch_limit": 2, "synced": False}
     with closing(Store.open(path, clock=float, on_commit=took.append, **options)) as store:
-        store.consistent_index, store.term, store.conf_state = 7, 2, b"voters"
+        store.applied.index, store.applied.term, store.applied.conf_state = 7, 2, b"voters"
         assert [*map(store.commit_if_due, (4.5, 5.0, 9.0))] == [False, True, False]
         for pending in (1, 2):
             with store.write() as txn:
                 txn.put(b"k", b"vv")
                 assert store.open_changes == 1
-            assert (store.open_changes, store.statistics().pending) == (0, pending)
+            assert (store.open_changes, store.backend.pending) == (0, pending)
             assert store.commit_if_due(0.0) is (pending == 2)
-        found = store.statistics()
-        assert (found.commits, found.last_commit_seconds, took, store.put_bytes) == (2, 0, [0, 0], 6)
+        found = store.backend
+        assert (found.commits, found.commit_seconds, took, store.counters.put_bytes) == (2, 0, [0, 0], 6)
     with closing(Store.open(path, clock=float, with_keys=False, **options)) as store:
-        assert (store.consistent_index, store.term, store.conf_state, store.revision) == (7, 2, b"voters", 3)
+        assert (store.applied.index, store.applied.term, store.applied.conf_state, store.revision) == (
+            7,
+            2,
+            b"voters",
+            3,
+        )
         assert not store.dirty
 
 
@@ -168,17 +173,17 @@ def test_a_compaction_waits_for_each_reader_and_job_and_counts_its_work(path):
             with store.write() as txn:
                 txn.put(b"k", value)
         store.compact(4)
-        store.pin(4)
+        store.compactions.pin(4)
         for hold, release in (
-            (store.hold_compactions, store.release_compactions),
-            (lambda: store.pin(3), lambda: store.unpin(3)),
+            (store.compactions.hold, store.compactions.release),
+            (lambda: store.compactions.pin(3), lambda: store.compactions.unpin(3)),
         ):
             for change in (hold, hold, release):
                 change()
-                assert not store.compaction_step(1.0, float)
+                assert not store.compactions.step(1.0, float)
             release()
-        assert store.compaction_step(1.0, float)
-        assert (store.compacted_revisions, store.compaction_work) == (2, 1 + 3 + 2)
+        assert store.compactions.step(1.0, float)
+        assert (store.compactions.deleted, store.compactions.work) == (2, 1 + 3 + 2)
         assert [store.first_change(main) for main in (3, 4, 5)] == [b"", store.get(b"k"), b""]
 
 

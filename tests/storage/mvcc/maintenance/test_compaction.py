@@ -2,7 +2,6 @@
 
 import random
 import shutil
-from collections.abc import Callable
 from itertools import pairwise
 from pathlib import Path
 
@@ -50,7 +49,7 @@ def contents(store: Store) -> list[tuple[bytes, bytes]]:
 def test_compaction_resumes_after_a_crash_at_each_slice(tmp_path: Path) -> None:
     store = write_history(tmp_path / "db", 1, 2500)
     store.compact(store.revision // 3)
-    store.compact_now()
+    store.compactions.finish()
     at = store.revision - 50
     store.compact(at)
     store.commit()
@@ -58,9 +57,9 @@ def test_compaction_resumes_after_a_crash_at_each_slice(tmp_path: Path) -> None:
     shutil.copy(tmp_path / "db", tmp_path / "start")
 
     store = open_store(tmp_path / "db")
-    assert store.compacting
+    assert store.compactions.is_pending
     steps = 0
-    while not store.compaction_step(0.0, no_time):
+    while not store.compactions.step(0.0, no_time):
         steps += 1
     expected, expected_hash = contents(store), store.hash_kv()
     store.close()
@@ -71,7 +70,7 @@ def test_compaction_resumes_after_a_crash_at_each_slice(tmp_path: Path) -> None:
         shutil.copy(tmp_path / "start", path)
         store = open_store(path)
         for _ in range(cut):
-            store.compaction_step(0.0, no_time)
+            store.compactions.step(0.0, no_time)
         store.check_invariants()
         assert store.hash_kv() == expected_hash
         store.commit()
@@ -82,7 +81,7 @@ def test_compaction_resumes_after_a_crash_at_each_slice(tmp_path: Path) -> None:
         assert store.hash_kv() == expected_hash
         with pytest.raises(CompactedError):
             store.range(b"often", revision=at - 1)
-        store.compact_now()
+        store.compactions.finish()
         assert contents(store) == expected
         store.check_invariants()
         store.close()
@@ -93,21 +92,19 @@ def test_compaction_resumes_after_a_crash_at_each_slice(tmp_path: Path) -> None:
 
 def test_compactions_queue_and_report_when_they_are_done(tmp_path: Path) -> None:
     store = write_history(tmp_path / "db", 2, 300)
-    done: list[int] = []
-
-    def note(number: int) -> Callable[[], None]:
-        return lambda: done.append(number)
-
-    store.compact(100, note(100))
-    store.compaction_step(0.0, no_time)
-    store.compact(200, note(200))
+    store.compact(100)
+    store.compactions.step(0.0, no_time)
+    store.compact(200)
     with store.write() as txn:
         txn.put(b"often", b"last")
-    store.compact(store.revision, note(0))
+    store.compact(store.revision)
     assert store.compact_revision == store.revision
-    store.compact_now()
-    assert done == [100, 200, 0]
-    assert store.finished_compact_revision == store.revision
+    done = {-1: None}
+    while store.compactions.is_pending:
+        store.compactions.step(0.0, no_time)
+        done[store.compactions.finished_revision] = None
+    assert list(done) == [-1, 100, 200, store.revision]
+    assert store.compactions.finished_revision == store.revision
     assert len(contents(store)) == len(store.index)
     store.check_invariants()
     store.close()
@@ -128,10 +125,10 @@ def test_commits_follow_the_changed_pages(
                 txn.put(b"kept %d" % number, b"")
     store.compact(store.revision)
     store.commit()
-    before = store.statistics().commits
-    while not store.compaction_step(1.0, float):
+    before = store.backend.commits
+    while not store.compactions.step(1.0, float):
         pass
-    assert store.statistics().commits - before == commits
+    assert store.backend.commits - before == commits
     store.close()
 
 
@@ -148,11 +145,11 @@ def test_work_stops_when_the_budget_is_spent(tmp_path: Path) -> None:
 
     # The first clock reading sets the end, so a budget of 3 allows three pieces of work: 64 records at most,
     # or a commit.
-    before = store.statistics().compacted_revisions
-    while not store.compaction_step(3.0, clock):
+    before = store.compactions.deleted
+    while not store.compactions.step(3.0, clock):
         assert looks == 4
         looks = 0
-        now = store.statistics().compacted_revisions
+        now = store.compactions.deleted
         assert now - before <= 3 * 64
         before = now
     store.close()
@@ -163,7 +160,7 @@ def test_a_batch_limits_the_changes_of_a_step(tmp_path: Path) -> None:
     store = write_history(tmp_path / "db", 4, 40)
     store.compact(21)
     steps = 1
-    while not store.compaction_step(1.0, no_time, batch=1):
+    while not store.compactions.step(1.0, no_time, batch=1):
         steps += 1
     assert steps >= 20
     store.check_invariants()
@@ -177,7 +174,7 @@ def test_compaction_waits_for_a_hash(tmp_path: Path) -> None:
     job.step(10)
     store.compact(450)
     for _ in range(3):
-        assert not store.compaction_step(1.0, no_time)
+        assert not store.compactions.step(1.0, no_time)
         with store.write() as txn:
             txn.put(b"often", b"more")
             txn.delete_range_count(b"2", b"3")
@@ -188,8 +185,8 @@ def test_compaction_waits_for_a_hash(tmp_path: Path) -> None:
     assert job.result == expected
     job.close()
     job.close()
-    assert not store.pinned_revisions
-    store.compact_now()
+    assert not store.compactions.pins
+    store.compactions.finish()
     store.check_invariants()
     store.close()
 
@@ -202,7 +199,7 @@ def test_a_hash_is_the_same_at_any_time_of_a_compaction(tmp_path: Path) -> None:
     before = [store.hash_kv(revision) for revision in revisions]
     job = store.hash_kv_job(400)
     steps = 0
-    while not store.compaction_step(0.0, no_time, batch=1):
+    while not store.compactions.step(0.0, no_time, batch=1):
         steps += 1
         job.step(5)
         turn = steps % len(revisions)
@@ -221,7 +218,7 @@ def test_deleting_everything_and_compacting_keeps_the_revision(tmp_path: Path) -
         txn.delete_range(b"\0", b"\0")
     last = store.revision
     store.compact(last)
-    store.compact_now()
+    store.compactions.finish()
     assert contents(store)
     assert all(is_tombstone(packed) and main_of(packed) == last for packed, _ in contents(store))
     assert store.hash_kv().revision == last
@@ -234,7 +231,7 @@ def test_deleting_everything_and_compacting_keeps_the_revision(tmp_path: Path) -
         txn.put(b"new", b"life")
     assert store.revision == last + 1
     store.compact(last + 1)
-    store.compact_now()
+    store.compactions.finish()
     assert [main_of(packed) for packed, _ in contents(store)] == [last + 1], (
         "the tombstones went with the next"
     )
@@ -261,7 +258,7 @@ def test_large_values_are_hashed_a_few_at_a_time(tmp_path: Path) -> None:
 
 def test_databases_with_equal_contents_have_equal_hashes(tmp_path: Path) -> None:
     one, other = write_history(tmp_path / "one", 6, 200), write_history(tmp_path / "other", 6, 200)
-    one.consistent_index, one.term = 9, 3
+    one.applied.index, one.applied.term = 9, 3
     assert one.hash() == other.hash()
     one.table(b"lease").put(b"1", b"")
     assert one.hash() != other.hash()
@@ -309,7 +306,7 @@ def test_the_check_reports_records_that_compaction_had_to_remove(tmp_path: Path)
     store = write_history(tmp_path / "db", 7, 300)
     before = contents(store)
     store.compact(200)
-    store.compact_now()
+    store.compactions.finish()
     kept = {packed for packed, _ in contents(store)}
     store.close()
     gone = [record for record in before if record[0] not in kept]
@@ -329,17 +326,17 @@ def test_hashes_of_compactions_are_etcds(tmp_path: Path) -> None:
         txn.delete_range_count(b"key-0")
     for at in (4, 8):
         store.compact(at)
-        store.compact_now()
+        store.compactions.finish()
     with store.write() as txn:
         txn.put(b"key-1", b"last")
     store.compact(9)
-    store.compact_now()
+    store.compactions.finish()
     with store.write() as txn:
         txn.delete_range_count(b"\0", b"\0")
     assert store.hash_kv()[:2] == (2706332112, 9)
     store.compact(10)  # only tombstones are left
-    store.compact_now()
-    hashes = {at: found[:2] for at, found in store.compaction_hashes.items()}
+    store.compactions.finish()
+    hashes = {at: found[:2] for at, found in store.compactions.hashes.items()}
     assert hashes == {4: (4103860938, -1), 8: (197172992, 4), 9: (1260873282, 8), 10: (3962146289, 9)}
     store.close()
 
@@ -348,8 +345,8 @@ def test_a_compaction_at_revision_0_has_no_hash(tmp_path: Path) -> None:
     """HashKV at revision 0 means the current revision."""
     store = write_history(tmp_path / "db", 1, 1)
     store.compact(0)
-    store.compact_now()
-    assert not store.compaction_hashes
+    store.compactions.finish()
+    assert not store.compactions.hashes
     store.close()
 
 
@@ -357,23 +354,23 @@ def test_interrupted_compactions_have_no_hash(tmp_path: Path) -> None:
     store = write_history(tmp_path / "db", 4, 400)
     store.compact(100)
     store.compact(101)  # the compaction before it is not complete
-    store.compact_now()
+    store.compactions.finish()
     store.compact(102)
-    assert not store.compaction_step(0.0, no_time)
+    assert not store.compactions.step(0.0, no_time)
     store.close()
     store = open_store(tmp_path / "db")
-    store.compact_now()  # a restart has interrupted this one
-    assert not store.compaction_hashes
+    store.compactions.finish()  # a restart has interrupted this one
+    assert not store.compactions.hashes
     for at in range(110, 130):
         store.compact(at)
-        store.compact_now()
-    assert sorted(store.compaction_hashes) == list(range(120, 130))
+        store.compactions.finish()
+    assert sorted(store.compactions.hashes) == list(range(120, 130))
     with store.write() as txn:
         txn.delete_range_count(b"\0", b"\0")
     store.compact(store.revision)  # nothing is left
-    store.compact_now()
-    assert not store.compaction_hashes[store.revision].is_comparable
-    assert len(store.compaction_hashes) == 10
+    store.compactions.finish()
+    assert not store.compactions.hashes[store.revision].is_comparable
+    assert len(store.compactions.hashes) == 10
     assert not store.hash_kv().is_comparable
     store.close()
 
@@ -389,7 +386,7 @@ def test_skipped_revisions_count_as_compacted(tmp_path: Path) -> None:
         with pytest.raises(CompactedError):
             store.range(b"\0", b"\0", revision=store.revision - 1)
         assert store.range(b"\0", b"\0").kvs == store.range(b"\0", b"\0", revision=store.revision).kvs == keys
-    store.compact_now()
+    store.compactions.finish()
     assert [kv for _, kv in contents(store)].count(b"") == 1
     store.check_invariants()
     with store.write() as txn:
@@ -411,7 +408,7 @@ def test_a_slice_visits_few_long_keys(tmp_path: Path) -> None:
     store.compact(store.revision)
     kept, is_done = [len(keys)], False
     while not is_done:
-        is_done = store.compaction_step(0.0, no_time)
+        is_done = store.compactions.step(0.0, no_time)
         kept.append(sum(store.index.get_at(key, 2) is not None for key in keys))
     assert kept[-1] == 0
     assert max(before - after for before, after in pairwise(kept)) <= 4

@@ -50,7 +50,7 @@ def change(store: Store, dice: random.Random, rounds: int) -> None:
             table.delete(key)
         else:
             table.put(key, dice.randbytes(10))
-        store.consistent_index += 1
+        store.applied.index += 1
 
 
 def contents(backend: Backend) -> dict[bytes, list[tuple[bytes, bytes]]]:
@@ -72,7 +72,7 @@ def test_changes_during_the_copy(store: Store, tmp_path: Path, seed: int) -> Non
     dice = random.Random(seed)
     change(store, dice, dice.choice((0, 300)))
     store.compact(store.revision)
-    store.compact_now()
+    store.compactions.finish()
     store.commit()
     work = Defragmentation(store)
     change(store, dice, dice.choice((0, 5, 100)))
@@ -96,7 +96,7 @@ def test_changes_during_the_copy(store: Store, tmp_path: Path, seed: int) -> Non
     assert store.hash_kv() == hashed
     change(store, dice, 20)
     store.compact(store.revision)
-    store.compact_now()
+    store.compactions.finish()
     store.commit()
     before = contents(store.backend)
     store.backend.abandon()

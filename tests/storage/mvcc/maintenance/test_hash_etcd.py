@@ -57,7 +57,7 @@ def test_hash_kv_equals_etcds(
             at = random_.choice([store.revision, random_.randrange(low, store.revision + 1)])
             client.compact(at, physical=True)
             store.compact(at)
-            store.compact_now()
+            store.compactions.finish()
             later = range(at + 1, store.revision + 1)
             compare(client, store, [0, *random_.sample(later, min(len(later), 5))])
             with refused_with(ERR_COMPACTED()):
@@ -80,7 +80,7 @@ def test_hash_kv_equals_etcds(
         txn.put(b"one", b"1")
     client.compact(store.revision, physical=True)
     store.compact(store.revision)
-    store.compact_now()
+    store.compactions.finish()
     client.delete(b"one")
     with store.write() as txn:
         assert txn.delete_range_count(b"one") == 1

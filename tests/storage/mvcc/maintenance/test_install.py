@@ -38,7 +38,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
     """The member's own store, with its own keys."""
     store = open_store(str(tmp_path / "own"))
     put(store, b"own", 3)
-    store.consistent_index, store.term = 3, 1
+    store.applied.index, store.applied.term = 3, 1
     store.commit()
     yield store
     if store.backend.path in open_files():
@@ -62,7 +62,7 @@ def snapshot(path: Path) -> HashKvResult:
     put(store, b"theirs", 10, lease=7)
     with store.write() as txn:
         txn.delete_range_count(b"theirs3")
-    store.consistent_index, store.term, store.conf_state = 20, 4, b"\x08\x01"
+    store.applied.index, store.applied.term, store.applied.conf_state = 20, 4, b"\x08\x01"
     store.table(b"lease").put(b"7", b"a lease")
     store.table(b"theirs alone").put(b"a", b"b")
     result = store.hash_kv()
@@ -102,7 +102,7 @@ def test_the_same_objects_serve_the_new_contents(store: Store, tmp_path: Path) -
     assert (store.backend, store.index) == (backend, index)
     assert store.hash_kv() == expected
     assert len(keys(store)) == 9
-    assert (store.consistent_index, store.term, store.conf_state) == (20, 4, b"\x08\x01")
+    assert (store.applied.index, store.applied.term, store.applied.conf_state) == (20, 4, b"\x08\x01")
     assert list(lease.iterate()) == [(b"7", b"a lease")]
     assert list(own.iterate()) == []
     assert store.table(b"lease") is lease
@@ -114,14 +114,14 @@ def test_the_same_objects_serve_the_new_contents(store: Store, tmp_path: Path) -
     own.put(b"2", b"new")
     lease.put(b"8", b"another")
     put(store, b"later", 2)
-    store.consistent_index = 22
+    store.applied.index = 22
     store.commit()
     after = store.hash_kv()
     store.close()
     assert not check_database(str(tmp_path / "own")).problems
     again = open_store(str(tmp_path / "own"))
     assert again.hash_kv() == after
-    assert again.consistent_index == 22
+    assert again.applied.index == 22
     assert dict(again.table(b"own alone").iterate()) == {b"2": b"new"}
     assert dict(again.table(b"lease").iterate()) == {b"7": b"a lease", b"8": b"another"}
     again.close()
@@ -271,16 +271,14 @@ def test_old_compactions_are_done_and_the_snapshots_own_continues(store: Store, 
         put(theirs, b"again", 1)
     theirs.compact(4)
     theirs.close()
-    done: list[str] = []
-    store.compact(3, lambda: done.append("done"))
+    store.compact(3)
     prepared = prepared_aside(tmp_path / "snap")
     store.install(prepared)
     prepared.dispose()
-    assert done == ["done"]
-    assert (store.compact_revision, store.finished_compact_revision) == (4, -1)
-    assert store.compacting
-    store.compact_now()
-    assert store.finished_compact_revision == 4
+    assert (store.compact_revision, store.compactions.finished_revision) == (4, -1)
+    assert store.compactions.is_pending
+    store.compactions.finish()
+    assert store.compactions.finished_revision == 4
     store.check_invariants()
 
 
@@ -357,7 +355,7 @@ def test_an_open_transaction_and_an_open_scan_end(store: Store, tmp_path: Path) 
     with pytest.raises(StoreReplacedError):
         scan.read()
     scan.close()
-    assert not store.pinned_revisions
+    assert not store.compactions.pins
     assert store.hash_kv() == expected
     put(store, b"new", 1)
     store.check_invariants()

@@ -1,4 +1,4 @@
-"""Compaction, done in slices.
+"""Compactions, done one after the other and in slices.
 
 A compaction at R removes each key's revisions up to R except the newest. It removes that one too if it is a
 tombstone older than R (etcd ``key_index.go``: compact). It has two phases:
@@ -31,13 +31,20 @@ from typing import TYPE_CHECKING, Final, final
 import lmdb
 
 from kvorum.runtime import failpoint
-from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES, sum_of_checksums
-from kvorum.storage.mvcc.errors import DamagedDatabaseError
-from kvorum.storage.mvcc.history_pass import HistoryPass
+from kvorum.storage.mvcc.backend import FINISHED_COMPACT, SCHEDULED_COMPACT
+from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES, META_TABLE, sum_of_checksums
+from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.keyvalue import key_of_stored
 from kvorum.storage.mvcc.maintenance.hash import HashKvResult, KeyHasher
-from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, main_of
-from kvorum.storage.mvcc.scan import STEP_BYTES
+from kvorum.storage.mvcc.revision import (
+    REVISION_BYTES,
+    after_main,
+    etcd_key,
+    from_etcd_key,
+    main_of,
+    pack_revision,
+)
+from kvorum.storage.mvcc.scan import STEP_BYTES, HistoryPass
 
 if TYPE_CHECKING:
     from kvorum.storage.mvcc.store import Store
@@ -49,6 +56,7 @@ MAX_COMPACTION_HASHES: Final = 10
 MAX_COMPACTION_BACKLOG_BYTES: Final = 48 * 1024 * 1024
 """Memory for revisions that a compaction has found but not yet deleted: up to 3 million."""
 
+_NO_COMPACTION: Final = -1
 _SCAN_RECORDS: Final = 256
 _DELETE_RECORDS: Final = 64
 """Records handled between two checks of the clock: less than a millisecond."""
@@ -71,6 +79,167 @@ def _records(packed: bytes) -> list[bytes]:
     return [packed[at : at + REVISION_BYTES] for at in range(0, len(packed), REVISION_BYTES)]
 
 
+def _marker_bytes(main: int) -> bytes:
+    return etcd_key(pack_revision(main, 0))
+
+
+def _stopped_clock() -> float:
+    return 0.0
+
+
+@final
+class Compactions:
+    """The compactions of a store: how far they have come, which are pending, and what they wait for.
+
+    A compaction is scheduled, begun and finished, so ``finished_revision`` <= ``begun_revision`` <=
+    ``revision``. Each is -1 before the first compaction. The table ``meta`` has the first and the last.
+    """
+
+    __slots__ = (
+        "_holds",
+        "_meta",
+        "_pending",
+        "_store",
+        "begun_revision",
+        "deleted",
+        "fault",
+        "finished_revision",
+        "hashes",
+        "pins",
+        "revision",
+        "work",
+    )
+
+    def __init__(self, store: Store) -> None:
+        self._store: Final = store
+        self._meta: Final = store.backend.table(META_TABLE)
+        self._pending: Final[list[Compaction]] = []
+        self._holds = 0
+        """Number of running jobs for which compactions wait."""
+        self.pins: Final[dict[int, int]] = {}
+        """Revision -> number of readers. Compactions at a higher revision wait for these readers."""
+        self.revision = self.begun_revision = self.finished_revision = _NO_COMPACTION
+        self.hashes: Final[dict[int, HashKvResult]] = {}
+        """The hashes of the last compactions by their revisions, each from before it deleted anything. Their
+        ``compact_revision`` is that of the compaction before."""
+        self.fault = ""
+        """The damage that a compaction has met. No compaction can continue then."""
+        self.deleted = 0
+        """The revisions that compactions have deleted since the store was opened."""
+        self.work = 0
+        """The changes that compactions have visited, plus those deleted, plus one for each slice."""
+
+    def load(self) -> None:
+        """Continue from the markers in the database. Holds and pins stay, because their owners end them.
+
+        Raises:
+            BackendError: a marker is damaged.
+        """
+        self._pending.clear()
+        self.hashes.clear()
+        self.fault = ""
+        self.finished_revision = self._marker(FINISHED_COMPACT)
+        scheduled = self._marker(SCHEDULED_COMPACT)
+        self.revision = self.begun_revision = max(self.finished_revision, scheduled)
+        self._store.index.forget_changes(self.revision)
+        if scheduled > self.finished_revision:
+            self._pending.append(Compaction(self._store, scheduled, None))
+
+    def _marker(self, name: bytes) -> int:
+        value = self._meta.get(name)
+        if value is None:
+            return _NO_COMPACTION
+        try:
+            return main_of(from_etcd_key(value))
+        except ValueError as error:
+            raise BackendError(f"meta/{name.decode()} is not a revision: {value!r}") from error
+
+    def schedule(self, revision: int) -> None:
+        """Add a compaction at a revision that ``Store.compact`` has checked."""
+        previous = None if self._pending else self.revision
+        self.revision = revision
+        self._store.index.forget_changes(revision)
+        self._meta.put(SCHEDULED_COMPACT, _marker_bytes(revision))
+        self._pending.append(Compaction(self._store, revision, previous))
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a compaction is waiting or running."""
+        return bool(self._pending)
+
+    def step(self, budget_seconds: float, clock: Callable[[], float], *, batch: int = 0) -> bool:
+        """Work on the oldest pending compaction for about ``budget_seconds``; return True when none is left.
+
+        If ``batch`` is not 0, the step visits at most that many changes.
+
+        It commits after changing many pages. It makes no progress during a defragmentation, or while a
+        reader or a HashKV job pins a revision below the compaction's, or after it has met a damaged record.
+
+        Raises:
+            BackendError: the disk failed.
+        """
+        if self._store.must_wait():
+            return False
+        if not self._pending:
+            return True
+        job = self._pending[0]
+        if self.fault or self._holds or any(revision < job.revision for revision in self.pins):
+            return False
+        assert self.finished_revision < job.revision <= self.revision, "compacted in order"
+        self.begun_revision = job.revision
+        self.work += 1
+        try:
+            is_done = job.step(clock() + budget_seconds, clock, batch)
+        except DamagedDatabaseError as error:
+            if self._store.backend.has_failed:
+                raise
+            self.fault = error.fault
+            return False
+        if is_done:
+            assert not any(job.backlog()), "a finished compaction has deleted all that left the index"
+            self._meta.put(FINISHED_COMPACT, _marker_bytes(job.revision))
+            self.finished_revision = job.revision
+            del self._pending[0]
+        return not self._pending
+
+    def finish(self) -> None:
+        """Run all pending compactions to the end, however long that takes (for tools)."""
+        while not self.step(1.0, _stopped_clock):
+            self.check_can_finish()
+            assert not self._holds, "a defragmentation is running"
+
+    def check_can_finish(self) -> None:
+        """Raise DamagedDatabaseError if the pending compactions will never end."""
+        if self.fault:
+            raise DamagedDatabaseError(self._store.backend.path, self.fault)
+
+    def skip_hash(self) -> bool:
+        """Let the running compaction free its space sooner. Returns whether it has given up its hash."""
+        return bool(self._pending) and self._pending[0].skip_hash()
+
+    def backlog(self) -> set[bytes]:
+        """Return the revisions that were removed from the index and are still in the tree."""
+        return {packed for job in self._pending for packed in job.backlog()}
+
+    def pin(self, revision: int) -> None:
+        """Keep everything that can be read at a revision until ``unpin``."""
+        self.pins[revision] = self.pins.get(revision, 0) + 1
+
+    def unpin(self, revision: int) -> None:
+        """Allow compactions to remove what only this reader needed."""
+        self.pins[revision] -= 1
+        if not self.pins[revision]:
+            del self.pins[revision]
+
+    def hold(self) -> None:
+        """Keep compactions waiting until ``release``, for a defragmentation."""
+        self._holds += 1
+
+    def release(self) -> None:
+        """Let compactions continue if nothing else holds them."""
+        self._holds -= 1
+
+
 @final
 class Compaction:
     """One compaction, at ``revision``. Call ``step`` until it returns True."""
@@ -87,14 +256,11 @@ class Compaction:
         "_store",
         "_touched",
         "_verified",
-        "on_done",
         "previous",
         "revision",
     )
 
-    def __init__(
-        self, store: Store, revision: int, on_done: Callable[[], None] | None, previous: int | None = None
-    ) -> None:
+    def __init__(self, store: Store, revision: int, previous: int | None) -> None:
         """``previous`` is the revision of the last compaction, or None if that was not complete."""
         self._store = store
         self.previous: Final = previous
@@ -102,7 +268,6 @@ class Compaction:
         if previous is not None and revision:  # for HashKV, 0 stands for the current revision
             self._hasher = KeyHasher(store, revision, previous, is_compaction=True)
         self.revision: Final = revision
-        self.on_done: Final = on_done
         self._bound: Final = after_main(revision)
         self._pass: Final = HistoryPass(store.backend)
         self._recent = b""
@@ -160,7 +325,7 @@ class Compaction:
 
     def _keep_hash(self, hasher: KeyHasher) -> None:
         assert self.previous is not None, "there is a hasher only if the last compaction was complete"
-        hashes = self._store.compaction_hashes
+        hashes = self._store.compactions.hashes
         hashes[self.revision] = HashKvResult(
             hasher.crc, self.previous, self.revision, hasher.is_comparable, self.revision
         )
@@ -172,8 +337,8 @@ class Compaction:
         store, hasher = self._store, self._hasher
         if not self._recent:
             # Set here and not in the constructor: the compactions before this one are complete only now.
-            self._recent = after_main(max(store.finished_compact_revision - 1, 0))
-            if hasher is None or store.finished_compact_revision <= 0:
+            self._recent = after_main(max(store.compactions.finished_revision - 1, 0))
+            if hasher is None or store.compactions.finished_revision <= 0:
                 self._pass.position = self._recent
         is_recent, visited = self._pass.position >= self._recent, 0
         end, count = (self._bound, count) if is_recent else (self._recent, _SCAN_RECORDS)
@@ -182,7 +347,7 @@ class Compaction:
             if hasher is not None:
                 hasher.add(revisions, stored, unkept)
             visited += len(revisions) if is_recent else 0
-        store.compaction_work += visited
+        store.compactions.work += visited
         self._scanned = self._pass.position >= self._bound
         if self._scanned and hasher is not None:
             self._keep_hash(hasher)
@@ -258,7 +423,9 @@ class Compaction:
         self._touched += pages
         self._found -= len(deleted) * REVISION_BYTES
         backend.key_value_bytes -= size
-        self._store.revisions_compacted(len(deleted), pages)
+        backend.note_changes(len(deleted), pages * backend.change_bytes)
+        self._store.compactions.deleted += len(deleted)
+        self._store.compactions.work += len(deleted)
 
     def _delete_group(self) -> tuple[list[bytes], int, int]:
         """Delete records that the scan has verified.

@@ -90,7 +90,7 @@ class Defragmentation:
     def __init__(self, store: Store) -> None:
         """Begin to record changes."""
         last_revision = store.backend.keys.last_key(store.backend.txn)
-        store.hold_compactions()
+        store.compactions.hold()
         self._store: Final = store
         self._generation: Final = store.generation
         self._is_open = True
@@ -176,4 +176,4 @@ class Defragmentation:
         if self._is_open:
             self._is_open = False
             self._store.backend.changed = None
-            self._store.release_compactions()
+            self._store.compactions.release()

@@ -19,7 +19,7 @@ the store during a job, the job begins again with the new contents. A HashKV use
 own revision no longer exists.
 
 A compaction hashes each record before it deletes it (``compaction.py``). All members compact at the
-same revisions, so they can compare these hashes later. The newest are kept in ``Store.compaction_hashes``.
+same revisions, so they can compare these hashes later. The newest are kept in ``Compactions.hashes``.
 For them, a tombstone of the revision R is a record that the compaction keeps, as in etcd since 3.5.16.
 
 ``HashJob`` is Maintenance.Hash: it covers the tables as committed, except the v2 tree, as in etcd. Kvorum has
@@ -36,11 +36,10 @@ from crc32c import crc32c
 from kvorum.base.tables import V2_TABLE_PREFIX
 from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, TERM, Backend, SnapshotExpiredError
 from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES, KEY_TABLE, META_TABLE
-from kvorum.storage.mvcc.history_pass import HistoryPass
 from kvorum.storage.mvcc.keyvalue import key_of, key_of_stored
 from kvorum.storage.mvcc.records import LARGE_RECORD_BYTES
 from kvorum.storage.mvcc.revision import after_main, etcd_key, is_tombstone
-from kvorum.storage.mvcc.scan import STEP_BYTES
+from kvorum.storage.mvcc.scan import STEP_BYTES, HistoryPass
 
 if TYPE_CHECKING:
     from kvorum.storage.mvcc.store import Store
@@ -116,7 +115,7 @@ class KeyHasher:
         """Hash the next records; return True when done."""
         index, upper = self._store.index, self._upper
         # Without a compaction, the index has every record. A key without a past then has only this one.
-        is_all_indexed = not self._store.compacting
+        is_all_indexed = not self._store.compactions.is_pending
         for revisions, stored in self._pass.step(upper, records):
             unkept: list[int] = []
             for at in range(bisect_left(revisions, self._lower)):
@@ -196,7 +195,7 @@ class HashKvJob:
         self._revision = revision
         self._generation = store.generation
         self._compact_revision = store.compact_revision
-        store.pin(self._compact_revision)
+        store.compactions.pin(self._compact_revision)
         self._current = store.revision
         self._done = False
 
@@ -208,7 +207,7 @@ class HashKvJob:
             pinned = self._compact_revision
             there = store.compact_revision <= self._revision <= store.revision
             self._begin(self._revision if there else store.revision)
-            store.unpin(pinned)
+            store.compactions.unpin(pinned)
         self._done = self._hasher.step(records)
         return self._done
 
@@ -225,7 +224,7 @@ class HashKvJob:
         """Allow later compactions."""
         if self._open:
             self._open = False
-            self._store.unpin(self._compact_revision)
+            self._store.compactions.unpin(self._compact_revision)
 
     def __enter__(self) -> HashKvJob:
         return self

@@ -260,35 +260,35 @@ class Repair:
         with opened(base.path) as store:
             replay = Replay(store, sources, doubts)
             replay.run()
-            if log.is_end_in_doubt or max(rebuilder.own_index, store.consistent_index) > log.last_index:
+            if log.is_end_in_doubt or max(rebuilder.own_index, store.applied.index) > log.last_index:
                 note = (
                     "the end of the log is destroyed; if it had such entries, any key may lack their changes"
                 )
-                doubts.losses.append(Loss(losses.LOG_ENTRIES, note, first=store.consistent_index + 1))
+                doubts.losses.append(Loss(losses.LOG_ENTRIES, note, first=store.applied.index + 1))
                 doubts.below = MAX_MAIN
             doubts.losses += report.losses
             self._leave_alone(replay.replica, sources, doubts)
             if doubts.losses:
                 known = rebuilder.highest_revision(self._data.member / layout.REVISION_TIMES_FILE)
                 remains.finish(replay.replica, doubts, known, self._options.bump_revision)
-            report.losses, report.last_index = losses.in_order(doubts.losses), store.consistent_index
+            report.losses, report.last_index = losses.in_order(doubts.losses), store.applied.index
             # The member's archiver continues only from an entry that its log has. So the log keeps its end.
             first = max(1, log.newest_marker.index, *(entry.index for entry in log.changes[-1:]))
             is_whole = (
-                not doubts.losses and not report.removed_members and store.consistent_index == log.last_index
+                not doubts.losses and not report.removed_members and store.applied.index == log.last_index
             )
             if is_whole and (entry := log.get(log.start_of_last_run(first))) is not None:
-                index, term, store.term = entry.index, entry.term, log.last_term
+                index, term, store.applied.term = entry.index, entry.term, log.last_term
             else:
-                index = store.consistent_index
-                term = store.term = max(1, store.term, log.state.term, log.last_term)
+                index = store.applied.index
+                term = store.applied.term = max(1, store.applied.term, log.state.term, log.last_term)
             store.commit()
-            return SnapshotMetadata(decode_conf_state(store.conf_state), index, term)
+            return SnapshotMetadata(decode_conf_state(store.applied.conf_state), index, term)
 
     def _leave_alone(self, replica: Replica, sources: Sources, doubts: Doubts) -> None:
         """Make the member the only one of its cluster."""
         store, cluster, local_id = replica.store, replica.cluster, sources.ids.NodeID
-        state = decode_conf_state(store.conf_state)
+        state = decode_conf_state(store.applied.conf_state)
         self._refuse_peers(state, sources, tuple(cluster.members))
         if any(loss.kind == losses.METADATA for loss in doubts.losses):  # the database may not know them
             known = {*confchange.restore(_configuration_of(sources.log)).members, sources.log.state.vote}
@@ -303,7 +303,7 @@ class Repair:
             cluster.apply(promoting(local_id))
         for other in self._report.removed_members:
             cluster.remove(other)
-        store.conf_state = encode_conf_state(ConfState((local_id,)))
+        store.applied.conf_state = encode_conf_state(ConfState((local_id,)))
 
     def _write_log(self, folders: MemberFolders, sources: Sources, start: SnapshotMetadata) -> None:
         log, last = sources.log, self._report.last_index

@@ -178,5 +178,5 @@ def _has_range(database: Salvaged, donor: Store, lost: Lost) -> bool:
         return False  # the donor has records that the compaction has removed, such as those of deleted keys
     if donor.compact_revision < scheduled:
         donor.compact(scheduled)
-        donor.compact_now()
+        donor.compactions.finish()
     return True

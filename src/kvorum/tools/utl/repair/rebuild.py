@@ -58,7 +58,7 @@ class Rebuilder:
         """Return the best base for a member whose database is intact. ``path`` is a copy of it."""
         with opened(path, with_keys=False) as store:
             self._check_belongs(store)
-            self.own_index = index = store.consistent_index
+            self.own_index = index = store.applied.index
         own, log, archive = Base(path, "the database", Doubts()), self._sources.log, self._sources.archive
         if archive is None or log.count(index + 1, log.last_index) >= log.last_index - index:
             return own
@@ -70,10 +70,10 @@ class Rebuilder:
         return own
 
     def _check_belongs(self, store: Store) -> None:
-        member_id, entry = self._sources.ids.NodeID, self._sources.log.get(store.consistent_index)
+        member_id, entry = self._sources.ids.NodeID, self._sources.log.get(store.applied.index)
         cluster = Cluster(0, member_id, store)
         is_foreign = bool(cluster.members) and cluster.local is None and not cluster.is_removed(member_id)
-        if is_foreign or (entry is not None and entry.term != store.term):
+        if is_foreign or (entry is not None and entry.term != store.applied.term):
             raise DataDirError("the database and the log are not from the same member: check --wal-dir")
 
     def from_damaged(self, source: Path) -> Base:
@@ -150,7 +150,7 @@ class Rebuilder:
             return None
         with opened(path) as store:
             Replay(store, self._sources, Doubts()).run(stops_at_gap=True)
-            return Base(path, origin or "the whole log", Doubts()), store.consistent_index
+            return Base(path, origin or "the whole log", Doubts()), store.applied.index
 
     def _begins_empty(self) -> bool:
         """Return whether the log has its first entry, and the store was empty before it.

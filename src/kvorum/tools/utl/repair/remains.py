@@ -205,13 +205,13 @@ def finish(replica: Replica, doubts: Doubts, known_revision: int, bump: int) -> 
     _finish_users(replica, doubts, bump)
     _finish_v2_users(replica, doubts)
     _compact(store)
-    store.finished_compact_revision = -1  # outdated pages may have what earlier compactions have removed
+    store.compactions.finished_revision = -1  # outdated pages may have what earlier compactions have removed
     store.skip_revisions(max(store.revision, doubts.revision, known_revision) + bump - store.revision)
     _compact(store)
 
 
 def _compact(store: Store) -> None:
-    while not store.compaction_step(1.0, time.monotonic):
+    while not store.compactions.step(1.0, time.monotonic):
         store.commit_if_due(time.monotonic())
 
 

@@ -140,7 +140,7 @@ class Replay:
         self._sources: Final = sources
         self._doubts: Final = doubts
         self._has_noted_v2 = False
-        store.compact_now()
+        store.compactions.finish()
 
     def run(self, *, stops_at_gap: bool = False) -> None:
         """Apply the entries after the store's. Raises ArchiveError, and the errors of the disk."""
@@ -148,15 +148,15 @@ class Replay:
         if self._doubts.losses and self.replica.users.enabled:
             self._doubts.enable_auth(self.replica.users)
         if self._doubts.retry_after is not None:
-            indexes = range(self._doubts.retry_after + 1, store.consistent_index + 1)
+            indexes = range(self._doubts.retry_after + 1, store.applied.index + 1)
             for entry in apply_again(self.replica, self._sources.log, indexes, KEY_WRITES):
                 self._note_writes(entry)
         if self._doubts.is_index_guessed:
-            later = range(store.consistent_index + 1, last + 1)
+            later = range(store.applied.index + 1, last + 1)
             self.replica.users.enabled &= next(_auth_switches(self._sources.log, later), (0, True))[1]
-        with ProgressLine("Applying log entries", last - store.consistent_index) as progress:
-            for entry in self._sources.entries(store.consistent_index):
-                if entry.index > store.consistent_index + 1:
+        with ProgressLine("Applying log entries", last - store.applied.index) as progress:
+            for entry in self._sources.entries(store.applied.index):
+                if entry.index > store.applied.index + 1:
                     if stops_at_gap:
                         return
                     self._skip_to(entry.index - 1)
@@ -166,7 +166,7 @@ class Replay:
                     self.replica.apply((entry,))
                 store.commit_if_due(time.monotonic())
                 progress.add()
-        if store.consistent_index < last and not stops_at_gap:
+        if store.applied.index < last and not stops_at_gap:
             self._skip_to(last)
 
     def _note_writes(self, entry: Entry) -> None:
@@ -180,11 +180,9 @@ class Replay:
     def _skip_to(self, index: int) -> None:
         note = "their changes of keys, leases, users and v2 keys are missing"
         doubts = self._doubts
-        doubts.losses.append(
-            Loss(losses.LOG_ENTRIES, note, first=self._store.consistent_index + 1, last=index)
-        )
+        doubts.losses.append(Loss(losses.LOG_ENTRIES, note, first=self._store.applied.index + 1, last=index))
         doubts.below, doubts.last_gap = MAX_MAIN, index
-        self._store.consistent_index = index
+        self._store.applied.index = index
 
     def _apply_in_doubt(self, entry: Entry) -> None:
         doubts, users = self._doubts, self.replica.users
@@ -217,7 +215,7 @@ def apply_again(replica: Replica, log: SalvagedLog, indexes: range, kinds: Conta
     The log also has refused writes. The permissions of their time are gone, so the present ones decide.
     """
     store, users = replica.store, replica.users
-    saved = store.consistent_index, store.term, users.enabled, users.revision
+    saved = store.applied.index, store.applied.term, users.enabled, users.revision
     switches = deque(_auth_switches(log, indexes))
     for entry in log.entries(indexes.start, indexes.stop - 1):
         while switches and switches[0][0] < entry.index:
@@ -229,7 +227,7 @@ def apply_again(replica: Replica, log: SalvagedLog, indexes: range, kinds: Conta
             replica.apply((entry,))
             store.commit_if_due(time.monotonic())
             yield entry
-    store.consistent_index, store.term, users.enabled, users.revision = saved
+    store.applied.index, store.applied.term, users.enabled, users.revision = saved
 
 
 def _auth_switches(log: SalvagedLog, indexes: range) -> Iterator[tuple[int, bool]]:
