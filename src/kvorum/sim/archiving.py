@@ -226,7 +226,7 @@ class SimulatedArchive:
             raise ViolationError(CHECKER, str(error)) from error
         store, live = Store.open(path, clock=lambda: 0.0), self._cluster.up[0].require().node.store
         try:
-            live.compact_now()
+            live.compactions.finish()
             if (found := store.hash_kv()) != (expected := live.hash_kv()):
                 raise ViolationError(CHECKER, f"the restore has {found}, and the members {expected}")
         finally:

@@ -98,7 +98,7 @@ class Running:
             return "its start"
         if self.node.background_jobs.defragmenter.is_running:
             return "a defragmentation"
-        return "a compaction" if self.node.store.compacting else ""
+        return "a compaction" if self.node.store.compactions.is_pending else ""
 
 
 @final
@@ -233,7 +233,7 @@ class SimulatedMember:
         self.running = self._assemble(process, parts, open_store)
         self._trace.note(
             f"{self.name} started: term {parts.raft.term} last {parts.raft.status().last_index}"
-            f" commit {parts.raft.commit} applied {parts.store.consistent_index}"
+            f" commit {parts.raft.commit} applied {parts.store.applied.index}"
         )
         cluster.observer(self, None)
         cluster.raft_checker.started(self, is_durable)

@@ -442,7 +442,7 @@ class Run:
         hashes: dict[str, tuple[int, int]] = {}
         for member in there:
             store = member.require().node.store
-            store.compact_now()
+            store.compactions.finish()
             store.check_invariants()
             kvs = store.range(b"\0", b"\0").kvs
             found = {}
@@ -474,7 +474,8 @@ class Run:
             if config.voters != voters or config.members != frozenset(node.cluster.members):
                 raise ViolationError("membership", f"{member.name}: {config}, and members {sorted(voters)}")
             views[member.name] = (
-                tuple(node.cluster.listed()), tuple(sorted(node.cluster.removed)), node.store.conf_state,
+                tuple(node.cluster.listed()), tuple(sorted(node.cluster.removed)),
+                node.store.applied.conf_state,
                 raft_of(member.require()).config.conf_state(),
             )  # fmt: skip
         if len(set(views.values())) > 1:

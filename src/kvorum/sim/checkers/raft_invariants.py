@@ -422,7 +422,7 @@ class RaftChecker:
             self.held[member.id] = found
         seen = self._seen[member.id] = _LastCheck()
         seen.committed = log.offset
-        seen.applied = running.parts.store.consistent_index
+        seen.applied = running.parts.store.applied.index
         self.check(member)
         self._still_committed(member)
 

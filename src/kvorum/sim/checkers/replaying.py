@@ -34,7 +34,7 @@ def check(cluster: "SimulatedCluster", members: Sequence[SimulatedMember], direc
         replica = Replica(store, silent_log(), cluster_id=cluster.id, max_learners=max_learners)
         replica.apply(entries)
         replica.check_invariants()
-        store.compact_now()
+        store.compactions.finish()
         expected = digest(store)
     except (AssertionError, ArithmeticError, LookupError, TypeError, ValueError) as error:
         raise ViolationError(CHECKER, f"the log does not apply to a fresh store: {error!r}") from error

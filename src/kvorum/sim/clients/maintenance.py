@@ -95,7 +95,7 @@ class Maintainer:
             raise ViolationError("compaction", f"{member.name} answered before it had compacted {revision}")
 
     def _note_compaction(self, running: "Running") -> None:
-        self._removed_until[running.parts.member_id] = running.node.store.finished_compact_revision
+        self._removed_until[running.parts.member_id] = running.node.store.compactions.finished_revision
 
     async def _defragment(self) -> None:
         """Defragment a member. It may fail, because the member may stop or its disk may be full."""
