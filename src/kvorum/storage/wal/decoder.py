@@ -202,17 +202,21 @@ class SegmentDecoder:
 
     def _damaged(self, reason: str, end: int, pad: int = 0) -> DamagedRecordError:
         """Return the error for the bytes at ``offset``; ``end`` is where the length field ends them."""
+        return DamagedRecordError(self.offset, reason, self.is_last and self._is_torn(end, pad))
+
+    def _is_torn(self, end: int, pad: int) -> bool:
+        """Return whether the damaged frame of the last segment is torn, by the module docstring's rules."""
         segment = self.segment
+        is_beyond_file = end + pad > segment.size
+        lacks_bytes = is_beyond_file or segment.is_zero_from(end - 1) or self._lost_sector(end)
+        if not lacks_bytes:
+            return False
         data_at, second_end = self._data_bounds()
+        lengths_agree = second_end == end
+        is_only_length_wrong = not lengths_agree and self._is_complete(data_at, second_end)
         # A client may have put a copy of a log. If both lengths agree, records before the end are such data.
-        later = end if second_end == end else self.offset + FRAME_BYTES
-        torn = (
-            self.is_last
-            and (end + pad > segment.size or segment.is_zero_from(end - 1) or self._lost_sector(end))
-            and not (second_end != end and self._is_complete(data_at, second_end))
-            and not synced_after(segment, later)
-        )
-        return DamagedRecordError(self.offset, reason, torn)
+        later = end if lengths_agree else self.offset + FRAME_BYTES
+        return not is_only_length_wrong and not synced_after(segment, later)
 
     def _data_bounds(self) -> tuple[int, int]:
         """Return where the data of the damaged record begins, and where the record's own length ends it.

@@ -162,12 +162,17 @@ class KeyHasher:
         index, key, is_put = self._store.index, key_of_stored(stored), not is_tombstone(packed)
         if is_put and index.newest_before(key, self._upper) == packed:
             self._keeps = True
-        elif not self._keeps_tombstone and (
-            packed >= self._lower
-            or (is_put and (self._is_compaction or index.newest_before(key, self._lower) == packed))
-        ):
+        elif not self._keeps_tombstone and self._is_left_by_last_compaction(key, packed):
             record = etcd_key(packed) + stored[:-CHECKSUM_BYTES]
             self._crc_if_none_kept = crc32c(record, self._crc_if_none_kept)
+
+    def _is_left_by_last_compaction(self, key: bytes, packed: bytes) -> bool:
+        """Return whether a record is newer than the last compaction, or is a put that it keeps."""
+        if packed >= self._lower:
+            return True
+        if is_tombstone(packed):
+            return False
+        return self._is_compaction or self._store.index.newest_before(key, self._lower) == packed
 
     @property
     def crc(self) -> int:
