@@ -22,7 +22,7 @@ def store(tmp_path):
 def write(store, key, value):
     txn = store.write()
     if value is None:
-        txn.delete_range(key, b"")
+        txn.delete_range_count(key, b"")
     else:
         txn.put(key, value, 0)
     txn.end()

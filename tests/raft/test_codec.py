@@ -25,6 +25,7 @@ from kvorum.raft.types import (
     Snapshot,
     SnapshotMetadata,
 )
+from tests.raft.entries import encode_entry
 
 UINT64 = st.one_of(
     st.integers(0, 300),
@@ -112,7 +113,7 @@ def pb_message(m: Message) -> raft_pb2.Message:
 
 @given(ENTRIES)
 def test_entry(entry: Entry) -> None:
-    data = codec.encode_entry(entry)
+    data = encode_entry(entry)
     assert data == pb_entry(entry).SerializeToString()
     assert codec.decode_entry(data) == entry
     assert codec.entry_at(b"\x08" + data + b"\x22\x00", 1, 1 + len(data)) == entry
@@ -234,8 +235,8 @@ def test_a_message_with_any_damage_is_decoded_as_by_the_protobuf_runtime() -> No
 @pytest.mark.parametrize(
     ("encoded", "expected"),
     [
-        (codec.encode_entry(Entry(0, 0)), "08 00 10 00 18 00"),
-        (codec.encode_entry(Entry(1, 300, 1, b"hi")), "08 01 10 01 18 ac 02 22 02 68 69"),
+        (encode_entry(Entry(0, 0)), "08 00 10 00 18 00"),
+        (encode_entry(Entry(1, 300, 1, b"hi")), "08 01 10 01 18 ac 02 22 02 68 69"),
         (codec.encode_hard_state(HardState()), "08 00 10 00 18 00"),
         (codec.encode_hard_state(HardState(2, 128, 1)), "08 02 10 80 01 18 01"),
         (codec.encode_conf_state(ConfState()), "28 00"),

@@ -16,6 +16,13 @@ PREFIXES = st.sampled_from([b"a/", b"a", b"ab/", b"\xff/", b"\xff"])
 Change = tuple[bytes, bytes | None]
 
 
+def check_observers(observers: KeyObservers) -> None:
+    """Assert the invariants of its docstring; O(n)."""
+    groups = [*observers._keys.values(), *observers._prefixes.values()]
+    assert all(groups), "a key without observers is in the tables"
+    assert sum(map(len, groups)) == observers.size, "size differs from the observers"
+
+
 @dataclass
 class Plain:
     """An observer in its simplest form."""
@@ -78,7 +85,7 @@ def test_observers_receive_the_changes_of_their_keys(steps: list[tuple[str, obje
                     if one.wants(key):
                         one.wanted.append((key, told))
             finish(observers.notify(changes))
-        observers.check_invariants()
+        check_observers(observers)
     assert observers.size == len(plain)
     assert all(one.heard == one.wanted for one in (*plain, *gone))
 
@@ -98,4 +105,4 @@ def test_callbacks_may_add_and_remove_observers() -> None:
     assert told == ["first", "second"]
     finish(observers.notify([change_of(b"k", True, 3)[0]]))
     assert told == ["first", "second", "second", "late"]
-    observers.check_invariants()
+    check_observers(observers)

@@ -66,13 +66,11 @@ class CodecError(ValueError):
 # --- entries (hot path) -------------------------------------------------------------------------------------
 
 
-def encode_entry(entry: Entry) -> bytes:
-    """Encode an entry as etcd does: always type, term and index; data only if not empty."""
-    return entry_head(entry) + entry.data
-
-
 def entry_head(entry: Entry) -> bytes:
-    """Return what precedes the data in ``encode_entry``, so that a batch copies the data only once."""
+    """Return what precedes the data in an encoded entry, so that a batch copies the data only once.
+
+    As in etcd, type, term and index are always present, and the data only if it is not empty.
+    """
     kind, size = _TYPE_HEADS[entry.type], len(entry.data)
     term = SHORT_VARINTS[entry.term] if entry.term < SHORT else varint(entry.term)
     if size == 0:

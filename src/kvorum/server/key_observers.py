@@ -48,7 +48,7 @@ class KeyObserver:
 class KeyObservers:
     """All observers of a member. Callbacks may add and remove observers.
 
-    Invariants (``check_invariants``): every key and prefix in the tables has an observer. ``size`` is the
+    Invariants: every key and prefix in the tables has an observer. ``size`` is the
     number of observers.
     """
 
@@ -131,9 +131,3 @@ class KeyObservers:
         for group in [*self._keys.values(), *self._prefixes.values()]:
             for observer in list(group):
                 call_back(self._log, observer.on_change, b"", None)
-
-    def check_invariants(self) -> None:
-        """Assert the invariants of the class; O(n)."""
-        groups = [*self._keys.values(), *self._prefixes.values()]
-        assert all(groups), "a key without observers is in the tables"
-        assert sum(map(len, groups)) == self.size, "size differs from the observers"

@@ -19,8 +19,8 @@ from kvorum.cluster.peer.codec import (
     is_link_heartbeat,
     link_heartbeat,
 )
-from kvorum.raft.codec import encode_entry
 from kvorum.raft.types import MSG_APP, ConfState, Entry, Message, Snapshot, SnapshotMetadata
+from tests.raft.entries import encode_entry
 
 LOCAL, REMOTE = 0xB, 0xA
 

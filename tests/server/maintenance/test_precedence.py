@@ -201,7 +201,7 @@ def test_a_compaction_that_gives_up_its_hash_leaves_the_same_records(tmp_path, s
                 for _ in range(2000):
                     key = b"%d" % dice.randrange(1500)
                     with store.write() as txn:
-                        txn.put(key, b"") if dice.random() < 0.8 else txn.delete_range(key, b"")
+                        txn.put(key, b"") if dice.random() < 0.8 else txn.delete_range_count(key, b"")
                 store.compact(store.revision - 100)
             if skips:
                 for _ in range(steps):

@@ -112,7 +112,7 @@ def large_store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
                 txn.put(key, value)
         if number % 7 == 0:
             with store.write() as txn:
-                txn.delete_range(key, b"")
+                txn.delete_range_count(key, b"")
     yield store
     store.close()
 
@@ -146,7 +146,7 @@ def test_keys_without_values_keep_their_leases_after_a_rollback_and_a_restart(tm
     wanted = expected(store, request).SerializeToString()
     assert execute(store.read(), request)[1] == wanted
     writing = store.write()
-    writing.delete_range(b"\0", b"\0")
+    writing.delete_range_count(b"\0", b"\0")
     writing.rollback()
     assert execute(store.read(), request)[1] == wanted
     store.close()
@@ -240,7 +240,7 @@ def test_a_count_during_a_long_write_is_made_in_steps(tmp_path: Path) -> None:
     request = RangeRequest(key=b"\0", range_end=b"\0", count_only=True)
     assert ranges.execute_if_small(store.read(), range_of(request)) is not None
     writing = store.write()
-    writing.delete_range(b"a", b"c")
+    writing.delete_range_count(b"a", b"c")
     store.paused = True
     assert ranges.execute_if_small(store.read(), range_of(request)) is None
     assert RangeResponse.FromString(execute(store.read(), request)[1]).count == len(KEYS)

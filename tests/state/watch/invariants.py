@@ -1,16 +1,23 @@
-"""The invariants of the watch hub, as its module docstring states them."""
+"""The invariants of the watch hub and its parts, as their docstrings state them."""
 
 from collections.abc import Iterable
+from itertools import pairwise
+from typing import Any
 
+from kvorum.base.key_range import prefix_end
 from kvorum.state.watch.hub import WatchHub
+from kvorum.state.watch.intervals import IntervalTree
+from kvorum.state.watch.ranges import RangeIndex
 from kvorum.state.watch.stream import WatchStream
+from kvorum.state.watch.unsynced_watchers import UnsyncedWatchers
+from kvorum.state.watch.watcher import WatcherGroup
 
 
 def check_hub(hub: WatchHub, streams: Iterable[WatchStream]) -> None:
     """Assert that every watcher is in one place that fits its revision, and that the totals are correct."""
     assert not hub.gathered.watchers, "events wait after the apply pass"
-    hub.synced.check_invariants()
-    hub.catch_up.unsynced.check_invariants()
+    check_group(hub.synced)
+    check_unsynced(hub.catch_up.unsynced)
     blocked = watchers = slow = queued = 0
     for stream in streams:
         _check_stream(hub, stream)
@@ -54,3 +61,63 @@ def _check_stream(hub: WatchHub, stream: WatchStream) -> None:
         "a stale report"
     )
     assert not stream.queue or stream.queued_bytes > 0, "a queue without a size"
+
+
+def check_group(group: WatcherGroup) -> None:
+    """Assert the invariants of its docstring; O(n)."""
+    check_ranges(group._ranges)
+    subscriber_lists = group.subscriber_lists()
+    assert all(subscriber_lists), "an empty subscriber list"
+    assert sum(map(len, subscriber_lists)) == group.size, "size differs from the subscriber lists"
+    for subscribers in subscriber_lists:
+        for place, watcher in enumerate(subscribers):
+            assert watcher.place == place, "a wrong place"
+            assert watcher.group is group, "a wrong group"
+            own = (
+                group._keys.get(watcher.key)
+                if watcher.single
+                else group._ranges.get(watcher.key, watcher.end)
+            )
+            assert own is subscribers, "a watcher is in a list of others"
+
+
+def check_unsynced(unsynced: UnsyncedWatchers) -> None:
+    """Assert the invariants of its module docstring; O(n)."""
+    assert unsynced._cursors == sorted(unsynced._cohorts), "cursors differ from the cohorts"
+    assert unsynced._joining.keys() <= unsynced._cohorts.keys(), "a cohort joins none"
+    for _, cohort in unsynced.cohorts():
+        check_group(cohort)
+
+
+def check_ranges(index: RangeIndex[Any]) -> None:
+    """Assert the invariants of its module docstring; O(n)."""
+    check_tree(index._tree)
+    assert index._from == sorted(start for start, end in index._values if end is None), "from-keys differ"
+    assert all((start, prefix_end(start)) in index._values for start in index._prefixes), "a prefix too many"
+    assert len(index._from) + len(index._prefixes) + len(index._tree) == len(index._values), "a range is lost"
+    counts: dict[int, int] = {}
+    for prefix in index._prefixes:
+        counts[len(prefix)] = counts.get(len(prefix), 0) + 1
+    assert counts == index._length_counts, "lengths are miscounted"
+    assert index._lengths == sorted(counts), "lengths differ from the prefixes"
+
+
+def check_tree(tree: IntervalTree[Any]) -> None:
+    """Assert the invariants of its module docstring; O(n)."""
+    names: list[tuple[bytes, bytes]] = []
+    _check_node(tree._root, names)
+    assert len(names) == tree._size, "size differs from the nodes"
+    assert all(a < b for a, b in pairwise(names)), "nodes out of order"
+
+
+def _check_node(node: Any, names: list[tuple[bytes, bytes]]) -> int:
+    if node is None:
+        return 0
+    left = _check_node(node.left, names)
+    names.append((node.start, node.end))
+    right = _check_node(node.right, names)
+    assert abs(left - right) <= 1, "a node is out of balance"
+    assert node.height == max(left, right) + 1, "a wrong height"
+    ends = [child.farthest for child in (node.left, node.right) if child is not None]
+    assert node.farthest == max([node.end, *ends]), "a wrong farthest end"
+    return node.height

@@ -720,7 +720,7 @@ def test_watchers_read_the_real_store(tmp_path: Path) -> None:
         with store.write() as txn:
             txn.put(b"k%d" % (number % 7), b"%d" % number, 0)
             if number % 5 == 4:
-                txn.delete_range(b"k3")
+                txn.delete_range_count(b"k3")
         hub.notify(store.revision, txn.changes)
     late = hub.open_stream(0.0)
     watch(late, b"\0", range_end=b"\0", start_revision=2, prev_kv=True)

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from kvorum.base.key_range import prefix_end
 from kvorum.state.watch.intervals import IntervalTree
 from kvorum.state.watch.ranges import MAX_PREFIX_LENGTHS, RangeIndex
+from tests.state.watch.invariants import check_ranges, check_tree
 from tests.support.examples import examples
 
 KEYS = st.binary(max_size=3) | st.sampled_from([b"a", b"ab", b"abc", b"b", b"\xff", b"a\xff", b"\xff\xff"])
@@ -68,7 +69,7 @@ def test_the_tree_finds_what_a_scan_finds(
             victim = min(model, key=lambda span: (abs(len(span[0]) - len(start)), span))
             tree.remove(*victim)
             model.remove(victim)
-        tree.check_invariants()
+        check_tree(tree)
     assert len(tree) == len(model)
     for point in points:
         found: list[tuple[bytes, bytes]] = []
@@ -94,7 +95,7 @@ def test_the_index_finds_what_a_scan_finds(steps: list[tuple[str, Range]], keys:
             start, end, value = index.pop()
             assert value == (start, end)
             model.remove((start, end))
-        index.check_invariants()
+        check_ranges(index)
     assert len(index) == len(model)
     for key in keys:
         found: list[Range] = []
@@ -136,13 +137,13 @@ def test_prefixes_of_too_many_lengths_are_found_in_the_tree() -> None:
     lengths = range(1, 2 * MAX_PREFIX_LENGTHS)
     for length in lengths:
         index.add(b"x" * length, prefix_end(b"x" * length), length)
-    index.check_invariants()
+    check_ranges(index)
     found: list[int] = []
     index.stab(b"x" * 40, found)
     assert sorted(found) == list(range(1, 41))
     for length in lengths:
         index.remove(b"x" * length, prefix_end(b"x" * length))
-        index.check_invariants()
+        check_ranges(index)
     assert len(index) == 0
 
 
@@ -173,7 +174,7 @@ def test_the_tree_stays_balanced_for_any_order(order: list[int]) -> None:
     tree: IntervalTree[int] = IntervalTree()
     for number in order:
         tree.add(b"%02d" % number, b"%02d" % (number + 1), number)
-        tree.check_invariants()
+        check_tree(tree)
     for number in order[::2]:
         tree.remove(b"%02d" % number, b"%02d" % (number + 1))
-        tree.check_invariants()
+        check_tree(tree)

@@ -16,6 +16,7 @@ from kvorum.storage.mvcc.maintenance.defragment import DatabaseCopy, Defragmenta
 from kvorum.storage.mvcc.revision import revision
 from kvorum.storage.mvcc.revision_list import RevisionList
 from kvorum.storage.mvcc.store import Store
+from tests.storage.mvcc.whole_hash import whole_hash
 from tests.support.database import overwrite, rewrite
 
 PAGE = mmap.PAGESIZE
@@ -71,7 +72,7 @@ def put_page(path, text, page):
         os.pwrite(file.fileno(), page, file.read().index(text) // PAGE * PAGE)
 
 
-@pytest.mark.parametrize("read", [watch, compact, scan, Store.hash_kv, Store.hash])
+@pytest.mark.parametrize("read", [watch, compact, scan, Store.hash_kv, whole_hash])
 @pytest.mark.parametrize("lost", [None, (2, 0), (50, 1), (101, 1)], ids=str)
 def test_each_reader_notices_a_misplaced_page_or_a_lost_change(path, store, read, lost):
     if lost is None:
@@ -99,13 +100,13 @@ def test_the_gaps_of_tools_bumps_compactions_and_rollbacks_are_no_damage(path):
             txn.put(b"undone", b"")
             txn.rollback()
             with store.write() as txn:
-                txn.delete_range(b"a", b"a5")
+                txn.delete_range_count(b"a", b"a5")
             store.skip_revisions(1000)
             write(store, b"b1")
             while not store.compactions.step(0.0, float):
                 store.compactions.check_can_finish()
                 store.hash_kv()
-                store.hash()
+                whole_hash(store)
             store.check_invariants()
 
 
@@ -166,7 +167,9 @@ def test_the_list_of_revisions_equals_a_sorted_set():
         assert listed.following(start, count) == b"".join(sorted(one for one in twin if one >= start)[:count])
 
 
-@pytest.mark.parametrize("read", [Store.statistics, lambda store: store.table(b"authUsers").get(b"ada")])
+@pytest.mark.parametrize(
+    "read", [lambda store: store.backend.size_in_use, lambda store: store.table(b"authUsers").get(b"ada")]
+)
 def test_a_bad_list_of_tables_is_damage(path, store, read):
     content = path.read_bytes()
     with path.open("r+b") as file:

@@ -34,7 +34,7 @@ def change(store, history, chance):
             txn.put(key, b"")
             keys.add(key)
         else:
-            txn.delete_range(KEYS[at], KEYS[at + 3])
+            txn.delete_range_count(KEYS[at], KEYS[at + 3])
             keys -= {*KEYS[at : at + 3]}
     if chance.random() < 0.05:
         txn.rollback()
@@ -72,7 +72,7 @@ def test_a_count_needs_few_steps_and_ignores_writes_between_them(tmp_path):
             steps = scan.count()
             next(steps)
             with store.write() as txn:
-                txn.delete_range(b"k1", b"k2")
+                txn.delete_range_count(b"k1", b"k2")
             store.compact(store.revision)
             with pytest.raises(StopIteration) as end:
                 next(steps)

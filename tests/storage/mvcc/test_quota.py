@@ -51,7 +51,7 @@ def test_the_count_follows_a_restart_a_rollback_and_a_snapshot(tmp_path):
     fill(store, 4200, range(100))
     txn = store.write()
     txn.put(b"undone", bytes(100_000))
-    txn.delete_range(b"/pods/1")
+    txn.delete_range_count(b"/pods/1")
     txn.rollback()
     store.check_invariants()
     used, _ = used_and_packed_bytes(store)

@@ -44,7 +44,7 @@ def test_an_empty_store_is_at_revision_one(store: Store) -> None:
 
 def test_a_transaction_without_changes_creates_no_revision(store: Store) -> None:
     with store.write() as txn:
-        assert txn.delete_range(b"a", b"z") == []
+        assert txn.delete_range_count(b"a", b"z") == 0
         assert txn.revision == 1
     assert store.revision == 1
     assert not store.dirty
@@ -130,7 +130,7 @@ def test_subs_count_the_changes_of_a_transaction(store: Store) -> None:
     put(store, b"a", b"b")
     with store.write() as txn:
         txn.put(b"c", b"")
-        txn.delete_range(b"a", b"c")
+        txn.delete_range_count(b"a", b"c")
         txn.put(b"a", b"again")
     subs = [int.from_bytes(packed[8:], "big") for packed, _ in store.records(b"\0")]
     assert subs == [0, 2, 0, 3, 5, 6]
@@ -164,7 +164,7 @@ def test_reads_at_old_revisions_after_few_and_after_many_changes(store: Store) -
     old = put(store, *names)
     put(store, b"000a", b"600")
     with store.write() as txn:
-        txn.delete_range(b"010", b"020")
+        txn.delete_range_count(b"010", b"020")
 
     def check() -> None:
         page = store.range(b"005", b"\0", limit=20, revision=old)
@@ -222,7 +222,7 @@ def test_leases_are_restored(store: Store, tmp_path: Path) -> None:
     put(store, b"b")
     put(store, b"c", lease=9)
     with store.write() as txn:
-        txn.delete_range(b"d")
+        txn.delete_range_count(b"d")
     with store.write() as txn:
         txn.put(b"e", b"v" * 200, 11)
         txn.put(b"f", b"", 12)

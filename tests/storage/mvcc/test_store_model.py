@@ -73,7 +73,8 @@ class StoreMachine(RuleBasedStateMachine):
             elif number:
                 assert txn.delete_range_count(key, second) == len(self.model.delete_range(key, second))
             else:
-                assert txn.delete_range(key, second) == self.model.delete_range(key, second)
+                gone = self.model.delete_range(key, second)
+                assert txn.delete_batch(key, second, 10**6, fetch=True) == (len(gone), gone, False)
         for change, expected in zip(txn.changes, self.model.pending, strict=True):
             assert key_of(change) == expected.key
             assert is_delete(change) == expected.tombstone

@@ -28,7 +28,7 @@ def store(tmp_path):
         put(store, b"a", b"b", b"c")
         put(store, b"a")
         with store.write() as txn:
-            txn.delete_range(b"b")
+            txn.delete_range_count(b"b")
         yield store
 
 
@@ -123,8 +123,8 @@ def test_the_statistics_count_each_operation(store):
     read(store.read())
     with store.write() as txn:
         read(txn)
-        txn.delete_range(b"c")
-        txn.delete_range(b"a")
+        txn.delete_range_count(b"c")
+        txn.delete_range_count(b"a")
     store.commit()
     found = store.counters
     assert (found.puts, found.deletes, found.ranges, found.txns) == (4, 3, 8, 2)

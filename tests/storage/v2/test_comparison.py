@@ -113,7 +113,7 @@ def test_a_replaced_tree_reports_its_lost_values_and_stores_the_new_ones():
         "/1/d/lost": {"value": "v"},
     }
     assert [store.is_newest(other, index) for index in (4, 5)] == [False, True]
-    store.delete_expired_keys(FAR)
+    finish(store.expire_in_steps(FAR))
     assert not store.is_newest(other, 5)
     expected = finish(hash_tree(other))
     store.declare_incomplete()

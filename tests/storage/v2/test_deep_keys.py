@@ -36,7 +36,7 @@ def test_memory_and_records_grow_with_the_length_of_a_key() -> None:
     assert peak < 2000 * PARTS
     assert store.peek(DEEP) == "x"
     store.check_invariants()
-    assert store.delete_expired_keys(FAR) == 1
+    assert finish(store.expire_in_steps(FAR)) == 1
     assert store.hub.history.events[-1].node.key == DEEP
 
 

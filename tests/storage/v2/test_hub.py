@@ -81,8 +81,8 @@ def test_expiry_notifies_like_a_deletion(store: V2Store) -> None:
     store.create("/1/d", True, expires=2_000_000_000_000_000_000)
     store.set("/1/d/x", value="1")
     watcher = store.watch("/1/d/x")
-    assert store.delete_expired_keys(1_999_999_999_999_999_999) == 0
-    assert store.delete_expired_keys(2_000_000_000_000_000_000) == 1
+    assert finish(store.expire_in_steps(1_999_999_999_999_999_999)) == 0
+    assert finish(store.expire_in_steps(2_000_000_000_000_000_000)) == 1
     assert heard(watcher) == [("expire", "/1/d", 3)]
 
 

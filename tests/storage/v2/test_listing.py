@@ -160,7 +160,7 @@ def changes(draw: st.DrawFn) -> Change:
         lambda store: store.compare_and_swap(path, "v", 0, value, expires),
         lambda store: store.delete(path, is_dir=True, recursive=True),
         lambda store: store.compare_and_delete(path, value),
-        lambda store: store.delete_expired_keys(EXPIRES),
+        lambda store: finish(store.expire_in_steps(EXPIRES)),
     ]
     return draw(st.sampled_from(operations))
 

@@ -9,6 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from kvorum.base.steps import finish
 from kvorum.storage.v2.dump import recover_json, save_json
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.event import V2Event
@@ -156,7 +157,7 @@ class StoreAgainstModel(RuleBasedStateMachine):
         self.model.now = self.clock.now
         before = len(self.model.events)
         self.model.expire(self.clock.now)
-        expired = self.store.delete_expired_keys(self.clock.now)
+        expired = finish(self.store.expire_in_steps(self.clock.now))
         assert expired == len(self.model.events) - before
 
     @rule()

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.proto import raft_pb2, record_pb2
-from kvorum.raft.codec import CodecError, encode_entry, encode_hard_state
+from kvorum.raft.codec import CodecError, encode_hard_state
 from kvorum.raft.types import ConfState, Entry, HardState
 from kvorum.storage.wal.decoder import DamagedRecordError, SegmentDecoder
 from kvorum.storage.wal.reader import decode_marker
@@ -25,6 +25,7 @@ from kvorum.storage.wal.record import (
     encode_head,
     encode_marker,
 )
+from tests.raft.entries import encode_entry
 
 UINT64 = st.integers(0, 2**64 - 1)
 ENTRIES = st.lists(

@@ -4,12 +4,11 @@ A search skips every subtree that ends before the point and everything that star
 visits O(log n) nodes, besides those on the way to a match. The tree stays balanced for any order of
 insertion, so no client can make it deep by choosing what to watch.
 
-Invariants (``check_invariants``): nodes ascend by (start, end); the heights of siblings differ by at most
+Invariants: nodes ascend by (start, end); the heights of siblings differ by at most
 one; ``height`` and ``farthest`` are those of the subtree.
 """
 
 from collections.abc import Iterator
-from itertools import pairwise
 from typing import Generic, TypeVar, final
 
 T = TypeVar("T")
@@ -86,13 +85,6 @@ class IntervalTree(Generic[T]):
         while nodes := _stab_after(self._root, point, last, at_once):
             yield from [node.value for node in nodes]
             last = nodes[-1]
-
-    def check_invariants(self) -> None:
-        """Assert the invariants of the module docstring; O(n)."""
-        names: list[tuple[bytes, bytes]] = []
-        _check(self._root, names)
-        assert len(names) == self._size, "size differs from the nodes"
-        assert all(a < b for a, b in pairwise(names)), "nodes out of order"
 
 
 def _stab_after(node: _Node[T] | None, point: bytes, last: _Node[T] | None, most: int) -> list[_Node[T]]:
@@ -214,16 +206,3 @@ def _pop_first(node: _Node[T]) -> tuple[_Node[T] | None, _Node[T]]:
     rest, first = _pop_first(node.left)
     node.left = rest
     return _balance(node), first
-
-
-def _check(node: _Node[T] | None, names: list[tuple[bytes, bytes]]) -> int:
-    if node is None:
-        return 0
-    left = _check(node.left, names)
-    names.append((node.start, node.end))
-    right = _check(node.right, names)
-    assert abs(left - right) <= 1, "a node is out of balance"
-    assert node.height == max(left, right) + 1, "a wrong height"
-    ends = [child.farthest for child in (node.left, node.right) if child is not None]
-    assert node.farthest == max([node.end, *ends]), "a wrong farthest end"
-    return node.height

@@ -6,7 +6,7 @@ Every put searches it, so there is one structure for each of three kinds of rang
 - All keys from a start on: a sorted list; the entries up to the key match.
 - Any other range, and prefixes beyond ``MAX_PREFIX_LENGTHS`` lengths: the interval tree.
 
-Invariants (``check_invariants``): every range is in exactly one of the three; ``_lengths`` are those of the
+Invariants: every range is in exactly one of the three; ``_lengths`` are those of the
 prefixes.
 """
 
@@ -133,17 +133,3 @@ class RangeIndex(Generic[T]):
             value = prefixes.get(key[:length])
             if value is not None:
                 found.append(value)
-
-    def check_invariants(self) -> None:
-        """Assert the invariants of the module docstring; O(n)."""
-        self._tree.check_invariants()
-        assert self._from == sorted(start for start, end in self._values if end is None), "from-keys differ"
-        assert all((start, prefix_end(start)) in self._values for start in self._prefixes), (
-            "a prefix too many"
-        )
-        assert len(self._from) + len(self._prefixes) + len(self._tree) == len(self._values), "a range is lost"
-        counts: dict[int, int] = {}
-        for prefix in self._prefixes:
-            counts[len(prefix)] = counts.get(len(prefix), 0) + 1
-        assert counts == self._length_counts, "lengths are miscounted"
-        assert self._lengths == sorted(counts), "lengths differ from the prefixes"

@@ -11,7 +11,7 @@ a cohort near the head, so that a watcher that is nearly synced does not wait fo
 
 Large cohorts merge in steps, so that the event loop is not blocked. Their scan continues after the merge.
 
-Invariants (``check_invariants``): ``_cursors`` are the keys of ``_cohorts``, in order. The keys of
+Invariants: ``_cursors`` are the keys of ``_cohorts``, in order. The keys of
 ``_joining`` are among them.
 """
 
@@ -118,10 +118,3 @@ class UnsyncedWatchers:
             for cursor in self._cursors
             for cohort in (self._cohorts[cursor], *self._joining.get(cursor, ()))
         ]
-
-    def check_invariants(self) -> None:
-        """Assert the invariants of the module docstring; O(n)."""
-        assert self._cursors == sorted(self._cohorts), "cursors differ from the cohorts"
-        assert self._joining.keys() <= self._cohorts.keys(), "a cohort joins none"
-        for _, cohort in self.cohorts():
-            cohort.check_invariants()

@@ -111,7 +111,7 @@ class Watcher:
 class WatcherGroup:
     """Watchers by key and by range.
 
-    Invariants (``check_invariants``): no subscriber list is empty; a watcher's ``place`` is its index in its
+    Invariants: no subscriber list is empty; a watcher's ``place`` is its index in its
     list, and its ``group`` is this group; ``size`` is the number of watchers.
     """
 
@@ -217,20 +217,3 @@ class WatcherGroup:
     def subscriber_lists(self) -> list[list[Watcher]]:
         """Return all subscriber lists, in any order."""
         return [*self._keys.values(), *self._ranges.values()]
-
-    def check_invariants(self) -> None:
-        """Assert the invariants of the class docstring; O(n)."""
-        self._ranges.check_invariants()
-        subscriber_lists = self.subscriber_lists()
-        assert all(subscriber_lists), "an empty subscribers"
-        assert sum(map(len, subscriber_lists)) == self.size, "size differs from the subscriber_lists"
-        for subscribers in subscriber_lists:
-            for place, watcher in enumerate(subscribers):
-                assert watcher.place == place, "a wrong place"
-                assert watcher.group is self, "a wrong group"
-                own = (
-                    self._keys.get(watcher.key)
-                    if watcher.single
-                    else self._ranges.get(watcher.key, watcher.end)
-                )
-                assert own is subscribers, "a watcher is in a subscribers of others"

@@ -485,13 +485,6 @@ class Store:
             self.commit()
         return HashJob(self.backend)
 
-    def hash(self) -> int:
-        """Calculate the hash of the whole database in one call (tools and tests)."""
-        with self.hash_job() as job:
-            while not job.step():
-                pass
-            return job.result
-
     # --- looking inside -----------------------------------------------------------------------------------
 
     def check_invariants(self) -> None:

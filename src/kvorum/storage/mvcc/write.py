@@ -123,18 +123,6 @@ class WriteTxn:
         except lmdb.Error as error:
             raise self._backend.fail("write", error) from error
 
-    def delete_range(self, key: bytes, range_end: bytes = b"") -> list[bytes]:
-        """Delete keys; return their previous KeyValues, serialized. ``range_end`` is as for ``Store.range``.
-
-        Raises:
-            BackendError: the database failed.
-        """
-        keys = self._keys(key, range_end)
-        previous = self.store.fetch(self._index.revisions(keys))
-        self.deletes += 1
-        self._delete(keys)
-        return previous
-
     def delete_batch(
         self, key: bytes, range_end: bytes, limit: int, *, fetch: bool
     ) -> tuple[int, list[bytes], bool]:
@@ -159,7 +147,11 @@ class WriteTxn:
         return len(keys), previous, more
 
     def delete_range_count(self, key: bytes, range_end: bytes = b"") -> int:
-        """Delete keys and return only their number; cheaper than ``delete_range``."""
+        """Delete keys and return their number. ``range_end`` is as for ``Store.range``.
+
+        Raises:
+            BackendError: the database failed.
+        """
         keys = self._keys(key, range_end)
         self.deletes += 1
         self._delete(keys)

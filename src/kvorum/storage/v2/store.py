@@ -352,15 +352,11 @@ class V2Store:
             raise error
         return finish(self._remove(actions.COMPARE_AND_DELETE, path, counters.COMPARE_AND_DELETE_SUCCESS))
 
-    def delete_expired_keys(self, cutoff: int) -> int:
-        """Delete nodes that expire by ``cutoff``, soonest first. Returns their number.
-
-        Nodes that were deleted with their directory are not counted.
-        """
-        return finish(self.expire_in_steps(cutoff))
-
     def expire_in_steps(self, cutoff: int) -> Steps[int]:
-        """Run ``delete_expired_keys`` in steps, with the rules of ``delete_in_steps``."""
+        """Delete nodes that expire by ``cutoff``, soonest first, with the rules of ``delete_in_steps``.
+
+        Returns their number. Nodes that were deleted with their directory are not counted.
+        """
         self.expired_to = max(self.expired_to, cutoff)
         expired = cost = 0
         while (node := self._ttl.first()) is not None and node.expires <= cutoff:

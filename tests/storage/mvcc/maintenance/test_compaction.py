@@ -12,6 +12,7 @@ from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.revision import is_tombstone, main_of, revision
 from kvorum.storage.mvcc.scan import CompactedError
 from kvorum.storage.mvcc.store import Store
+from tests.storage.mvcc.whole_hash import whole_hash
 from tests.support.database import rewrite
 
 
@@ -90,7 +91,7 @@ def test_compaction_resumes_after_a_crash_at_each_slice(tmp_path: Path) -> None:
         path.unlink()
 
 
-def test_compactions_queue_and_report_when_they_are_done(tmp_path: Path) -> None:
+def test_compactions_queue_and_finish_in_order(tmp_path: Path) -> None:
     store = write_history(tmp_path / "db", 2, 300)
     store.compact(100)
     store.compactions.step(0.0, no_time)
@@ -215,7 +216,7 @@ def test_a_hash_is_the_same_at_any_time_of_a_compaction(tmp_path: Path) -> None:
 def test_deleting_everything_and_compacting_keeps_the_revision(tmp_path: Path) -> None:
     store = write_history(tmp_path / "db", 5, 100)
     with store.write() as txn:
-        txn.delete_range(b"\0", b"\0")
+        txn.delete_range_count(b"\0", b"\0")
     last = store.revision
     store.compact(last)
     store.compactions.finish()
@@ -245,7 +246,7 @@ def test_large_values_are_hashed_a_few_at_a_time(tmp_path: Path) -> None:
     for number in range(megabytes):
         with store.write() as txn:
             txn.put(b"%d" % number, bytes(1024 * 1024))
-    hashes = store.hash_kv(), store.hash()
+    hashes = store.hash_kv(), whole_hash(store)
     with store.hash_kv_job() as revisions, store.hash_job() as database:
         for job in (revisions, database):
             steps = 1
@@ -259,16 +260,16 @@ def test_large_values_are_hashed_a_few_at_a_time(tmp_path: Path) -> None:
 def test_databases_with_equal_contents_have_equal_hashes(tmp_path: Path) -> None:
     one, other = write_history(tmp_path / "one", 6, 200), write_history(tmp_path / "other", 6, 200)
     one.applied.index, one.applied.term = 9, 3
-    assert one.hash() == other.hash()
+    assert whole_hash(one) == whole_hash(other)
     one.table(b"lease").put(b"1", b"")
-    assert one.hash() != other.hash()
+    assert whole_hash(one) != whole_hash(other)
     other.table(b"lease").put(b"1", b"")
-    assert one.hash() == other.hash()
+    assert whole_hash(one) == whole_hash(other)
     with one.hash_job() as job:
         while not job.step(7):
             with one.write() as txn:
                 txn.put(b"often", b"")
-        assert job.result == other.hash()
+        assert job.result == whole_hash(other)
     one.close()
     other.close()
 

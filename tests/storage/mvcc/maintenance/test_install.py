@@ -28,6 +28,7 @@ from kvorum.storage.mvcc.scan import StoreReplacedError
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
+from tests.storage.mvcc.whole_hash import whole_hash
 from tests.support.lanes import one_step_a_turn
 
 open_store = partial(Store.open, clock=time.monotonic, map_bytes=1 << 28, headroom_bytes=1 << 24)
@@ -179,7 +180,7 @@ def test_hash_jobs_start_again(store: Store, tmp_path: Path) -> None:
             pass
         assert old.result.hash == at_3
         assert current.result == HashKvResult(store.hash_kv(4).hash, -1, expected.revision, hash_revision=4)
-        assert whole.result == store.hash()
+        assert whole.result == whole_hash(store)
 
 
 def open_store_hash(path: Path, revision: int) -> int:

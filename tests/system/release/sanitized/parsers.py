@@ -39,6 +39,7 @@ from kvorum.storage.wal.reader import LogReader, decode_marker
 from kvorum.telemetry.logging import Logger
 from tests.api.v2.test_key_request import FORM, NOW, NoExchange, request_of
 from tests.net.http2.engine_kit import REQUEST, Peer
+from tests.raft.entries import encode_entry
 
 LARGE = (1 << 62) + 5
 
@@ -217,7 +218,7 @@ PARSERS = {
     "raft-message": (raft.decode_message, MESSAGES),
     "raft-entry": (
         raft.decode_entry,
-        [raft.encode_entry(entry) for entry in (*ENTRIES, Entry(LARGE, LARGE))],
+        [encode_entry(entry) for entry in (*ENTRIES, Entry(LARGE, LARGE))],
     ),
     "raft-snapshot": (raft.decode_snapshot, _encoded(SNAPSHOT)),
     "raft-change": (raft.decode_conf_change, _encoded(raft_pb2.ConfChange(**CHANGE, context=b"c"))),
