@@ -290,9 +290,8 @@ class BackgroundJobs:
 
     def when_compacted(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` once the revisions of all applied compactions are durably removed."""
-        if (
-            self._compacting or self._store.compactions.is_pending
-        ):  # the second one while a compaction is being applied
+        # Only the store knows of a compaction while its entry is being applied.
+        if self._compacting or self._store.compactions.is_pending:
             self._compaction_waiters.append((self._store.compact_revision, callback))
         else:
             self._store.backend.syncs.when_durable(partial(self._answer, callback))
@@ -329,10 +328,8 @@ class BackgroundJobs:
         that part of the pause, and so does an urgent compaction.
         """
         store = self._store
-        before, self._operations = (
-            self._operations,
-            store.counters.ranges + store.counters.puts + store.counters.deletes,
-        )
+        counters = store.counters
+        before, self._operations = self._operations, counters.ranges + counters.puts + counters.deletes
         if store.paused:
             return limits.HASH_POLL_SECONDS
         if not self.is_throttled:

@@ -197,11 +197,8 @@ class Precedence:
         """Apply the rule after a slice of a compaction, also if that could do nothing."""
         store, backend, quota = self._store, self._store.backend, self._quota_bytes
         if self._finished != store.compactions.finished_revision or not store.compactions.is_pending:
-            self._finished, self._urgent_bytes, self._urgent_since = (
-                store.compactions.finished_revision,
-                0,
-                inf,
-            )
+            self._finished = store.compactions.finished_revision
+            self._urgent_bytes, self._urgent_since = 0, inf
             self._give_way_at = inf
             self._sizes.clear()
         if not store.compactions.is_pending or store.compactions.fault:
