@@ -269,7 +269,7 @@ REVIEWED = {
         "proto/wire": ("varint", "each level takes 28 of 64 bits"),
         "runtime/memory": ("note forget _relieve", "forgetting a connection never relieves the pool"),
         "state/apply/decode": ("_txn_of _branch_of", _NESTING),
-        "state/watch/intervals": ("_insert _remove _pop_first _check", "the tree is balanced"),
+        "state/watch/intervals": ("_insert _remove _pop_first", "the tree is balanced"),
         "state/watch/response": ("field", "only the form with a previous value calls the other one"),
     },
 }
