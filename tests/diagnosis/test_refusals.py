@@ -1,5 +1,6 @@
 """Members count the connections and credentials that they refuse, and the doctor reports those that go on."""
 
+import asyncio
 import base64
 import http.client
 import json
@@ -9,6 +10,7 @@ import ssl
 import time
 from contextlib import closing, suppress
 from functools import partial
+from itertools import product
 
 import grpc
 import jwt
@@ -16,6 +18,11 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from kvorum import embed
+from kvorum.client.address import parse_address
+from kvorum.client.security import Tls, context_for
+from kvorum.client.transport.connection import MemberConnection, options_for
+from kvorum.net.tls.dial import ClientTls
 from kvorum.telemetry.closed_connections import PROBE_MARK, Refusals
 from tests.diagnosis.advice import at
 from tests.support import process
@@ -149,6 +156,38 @@ def test_grpc_clients_count_and_still_learn_the_cause(tmp_path, kvorumctl):
         with grpc.insecure_channel(member.endpoint) as channel, pytest.raises(grpc.RpcError):
             channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", timeout=60)
         assert "client plain_text" in counts(metrics)
+
+
+async def connect_by_client(url, ca, name):
+    address = parse_address(url)
+    await MemberConnection.open(address, options_for(Tls(ca, server_name=name), [address]))
+
+
+async def connect_by_dialer(url, ca, name):
+    """Connect as members, proxies and the doctor do for HTTP/1.1."""
+    address, loop = parse_address(url), asyncio.get_running_loop()
+    handshake = await ClientTls.of(context_for(Tls(ca), "http/1.1")).new_handshake(name, url)
+    await loop.create_connection(lambda: handshake, address.host, address.port)
+    await handshake.secured(asyncio.Protocol())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["unknown authority", "not elsewhere", "expired"])
+def test_our_own_clients_count_if_they_refuse_the_certificate(tmp_path, monkeypatch, fault):
+    uvloop = pytest.importorskip("uvloop")
+    monkeypatch.chdir(tmp_path)  # the path of a socket must be short
+    ours, other = Authority(tmp_path / "ca"), Authority(tmp_path / "other", "other")
+    own = ours.issue("member", begins=-2 * DAY, ends=-DAY) if fault == "expired" else ours.issue("member")
+    ca = other.path if fault == "unknown authority" else ours.path
+    name = "elsewhere" if fault == "not elsewhere" else "localhost"
+    url, unix, metrics = f"https://127.0.0.1:{free_port()}", "unixs://localhost:1", free_port()
+    flags = {"listen-client-urls": f"{url},{unix}", "listen-metrics-urls": f"http://127.0.0.1:{metrics}"}
+    with embed.Member(flags, advertise_client_urls=url, cert_file=own.cert, key_file=own.key):
+        ways = [(connect_by_dialer, url), (connect_by_client, url), (connect_by_client, unix)]
+        for count, ((connect, to), run) in enumerate(product(ways, (asyncio.run, uvloop.run)), 1):
+            with pytest.raises(OSError, match=fault):
+                run(connect(to, ca, name))
+            wait_until(lambda count=count: counts(metrics) == {"client own_certificate": count}, to, 10)
 
 
 @pytest.mark.long

@@ -6,7 +6,8 @@ import select
 import socket
 import ssl
 import sys
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from typing import Any, Final, NamedTuple, cast, final
 
 from kvorum.client.address import Address
@@ -34,6 +35,8 @@ _HTTPS_ONLY: Final = b"Client sent an HTTP request to an HTTPS server"
 """What Kvorum answers on a port with TLS. etcd only closes the connection."""
 _NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
 """The reasons that versions of OpenSSL give if the response to a handshake is not TLS."""
+_BAD_CERTIFICATE_ALERT: Final = b"\x15\x03\x03\x00\x02\x02\x2a"
+"""A record with this fatal alert (RFC 8446 section 6). A client sends it before it encrypts anything."""
 NO_TLS: Final = "the member does not use https on this port; use http://, without certificates"
 
 
@@ -135,7 +138,6 @@ class MemberConnection(asyncio.Protocol):
         cls, address: Address, options: ConnectionOptions, host: str | forward_proxy.Proxy
     ) -> "MemberConnection":
         """Connect to ``host``, which is one address of the member or a proxy, or to its Unix socket."""
-        loop = asyncio.get_running_loop()
         connection = cls(address, options)
         try:
             async with timeouts.after(options.connect_seconds):
@@ -145,20 +147,7 @@ class MemberConnection(asyncio.Protocol):
                 if address.secured and context is None:  # only a member that a call names uses TLS
                     context = context_of(None, [address])
                 name = None if context is None else options.server_name or server_name_of(address, context)
-                if address.path:
-                    await loop.create_unix_connection(
-                        lambda: connection, address.path, ssl=context, server_hostname=name
-                    )
-                else:
-                    if isinstance(host, forward_proxy.Proxy):
-                        connected = await forward_proxy.open_tunnel(host, address.host, address.port)
-                        connection._own(connected)
-                    else:
-                        connected = await host_names.open_socket(host, address.port, created=connection._own)
-                    with host_names.handing_over(connected):
-                        await loop.create_connection(
-                            lambda: connection, sock=connected, ssl=context, server_hostname=name
-                        )
+                await connection._connect(host, context, name)
                 try:
                     await connection.ready
                 except ConnectionError as error:
@@ -343,6 +332,36 @@ class MemberConnection(asyncio.Protocol):
 
     # -- within --------------------------------------------------------------------------------------------
 
+    async def _connect(
+        self, host: str | forward_proxy.Proxy, context: ssl.SSLContext | None, name: str | None
+    ) -> None:
+        """Open the transport, which includes the handshake if there is a ``context``."""
+        address, loop = self.address, self._loop
+        if address.path and context is None:
+            await loop.create_unix_connection(lambda: self, address.path)
+            return
+        if address.path:
+            connected = await self._open_unix_socket()
+        elif isinstance(host, forward_proxy.Proxy):
+            connected = await forward_proxy.open_tunnel(host, address.host, address.port)
+            self._own(connected)
+        else:
+            connected = await host_names.open_socket(host, address.port, created=self._own)
+        create = loop.create_unix_connection if address.path else loop.create_connection
+        with host_names.handing_over(connected), _alerting(connected) if context else nullcontext():
+            await create(lambda: self, sock=connected, ssl=context, server_hostname=name)
+
+    async def _open_unix_socket(self) -> socket.socket:
+        created = socket.socket(socket.AF_UNIX)
+        try:
+            self._own(created)
+            created.setblocking(False)
+            await self._loop.sock_connect(created, self.address.path)
+        except BaseException:
+            created.close()
+            raise
+        return created
+
     def _own(self, created: socket.socket) -> None:
         """Keep a socket from child processes, also from those that are forked during its handshake."""
         self._socket = forks.OwnSocket(created.fileno())
@@ -435,6 +454,30 @@ class MemberConnection(asyncio.Protocol):
             self._check_silence()
         else:
             self._abort("the member does not respond")
+
+
+@contextmanager
+def _alerting(connected: socket.socket) -> Iterator[None]:
+    """Send the alert "bad certificate" if the handshake in the block refuses the member's certificate.
+
+    Event loops close their descriptor without sending it, so this needs a second one. Without the alert, the
+    member could not tell this client from a load balancer's check, and would not count the failure.
+    """
+    spare = None
+    if os.name != "nt":  # there the event loop shuts the connection down for all descriptors
+        with suppress(OSError):  # the last descriptor is better spent on the connection itself
+            spare = connected.dup()
+    if spare is None:
+        yield
+        return
+    with spare:
+        _owner = forks.OwnSocket(spare.fileno())  # it acts for as long as it is referred to
+        try:
+            yield
+        except ssl.SSLCertVerificationError:
+            with suppress(OSError):
+                spare.send(_BAD_CERTIFICATE_ALERT)
+            raise
 
 
 async def _look_up(address: Address) -> list[tuple[Any, ...]]:
