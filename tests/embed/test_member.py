@@ -638,7 +638,7 @@ def interrupt_start(after: float) -> None:
             time.sleep(10)
         raise AssertionError("was not interrupted")
     except KeyboardInterrupt:
-        if etcd._process is None:
+        if etcd._run is None:
             etcd.close()  # the block may not have begun
 
 

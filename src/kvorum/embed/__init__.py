@@ -6,6 +6,7 @@
         etcd.client().put("greeting", "hello")
 
     member.py         Member, in a process of its own
+    run.py            one run of that process
     cluster.py        Cluster, several members, and faults between them
     in_loop.py        LoopMember, in the event loop of the program
     endpoints.py      their clients

@@ -126,7 +126,7 @@ class Cluster(Started):
                     other.wait_ready()
             if is_cut_off:
                 return
-            if member._wait_start(_CHECK_SECONDS):
+            if member._run is not None and member._run.wait_start(_CHECK_SECONDS):
                 member.wait_ready()
                 return
         member._fail(START_SECONDS)

@@ -1,11 +1,7 @@
 """``Member``: an etcd member in a process of its own, which ends with this program."""
 
-import json
-import math
 import os
 import shutil
-import signal
-import subprocess
 import tempfile
 import threading
 from collections.abc import Mapping, Sequence
@@ -18,21 +14,14 @@ from kvorum.client.threads.portal import has_green_threads
 from kvorum.client.transport.hidden import hidden
 from kvorum.embed import log
 from kvorum.embed.contexts import Started, uninterrupted
-from kvorum.embed.failures import Failures, MemberDiedError, OnFailure, died
+from kvorum.embed.failures import Failures, MemberDiedError, OnFailure
 from kvorum.embed.flags import TEMPORARY, FlagValue, check_client_urls, hidden_flags, merge_flags
 from kvorum.embed.options import NO_PEERS, USUAL_TIMEOUT, Options
 from kvorum.embed.peers import Peers, hidden_peers
 from kvorum.embed.ports import MemberPorts, is_in_use
-from kvorum.member.process.fork_client import (
-    FAILPOINTS_FROM_INPUT,
-    FOLLOWS_PEERS,
-    MemberProcess,
-    Starter,
-    clean_environment,
-    starter,
-)
+from kvorum.embed.run import STOP_SECONDS, Run
+from kvorum.member.process.fork_client import FAILPOINTS_FROM_INPUT, FOLLOWS_PEERS, clean_environment, starter
 
-STOP_SECONDS: Final = 20.0
 _STDOUT: Final = ("stdout", "/dev/stdout")
 
 
@@ -110,37 +99,16 @@ class Member(Started):
         self.initial_cluster = ""
         """The value of ``--initial-cluster``, if there shall be other members."""
         self._failpoints: Final[dict[str, str]] = {}
-        self._process: MemberProcess | None = None
-        self._paused = False
-        self._was_paused = False
-        self._stopping = False
-        self._is_end_wanted = False
-        self._is_start_awaited = False
-        self._endpoints: Sequence[str] = ()
+        self._run: Run | None = None
+        """The present run of the process, or the last one."""
         self._has_served = False
-        self._output_ended = False
-        self._input = -1
         self._starting: Final = threading.RLock()
         """Makes threads that start the member at the same time share one process."""
-        self._lock: Final = threading.RLock()
-        """Enter this, not ``_changed``: Ctrl-C can interrupt a Condition that has just taken its lock."""
-        self._changed: Final = threading.Condition(self._lock)
-        self._asked = 0
-        self._clock_error = 0.0
-        self._answers: Final[list[str]] = []
-        """The failpoints that the process has set, of the ``_asked`` ones."""
-        self._run_log = log.RunLog(self._log)
-        self._readers: list[threading.Thread] = []
-        self._cleaning: Final = threading.Lock()
-        self._cleaned: MemberProcess | None = None
-        """The last process whose leftovers were removed."""
         hints.explain(self.endpoints, self)
 
     def __del__(self) -> None:
-        """Free what a stopped member has kept for a restart. The readers refer to one that runs."""
+        """Free what a stopped member has kept for a restart. A thread refers to one that runs."""
         with suppress(AttributeError):  # ``__init__`` has failed
-            if self._readers:
-                os.close(self._input)
             if self._temporary_dir and not self._is_inherited:
                 shutil.rmtree(self._temporary_dir, ignore_errors=True)
 
@@ -155,8 +123,8 @@ class Member(Started):
 
         A URL for which a flag asks for port 0 is missing until the member is ready. It changes at each start.
         """
-        if self._endpoints:
-            return self._endpoints
+        if self._run is not None and self._run.endpoints:
+            return self._run.endpoints
         given = self._flags.get("advertise-client-urls") or self._flags.get("listen-client-urls")
         if not given:
             return (f"http://127.0.0.1:{self._ports.client.number}",)
@@ -176,7 +144,8 @@ class Member(Started):
     @property
     def waiting_for(self) -> str:
         """The reason why a starting member does not serve clients yet, or empty if it has given none."""
-        return self._run_log.waits_for if self.running and not self._endpoints else ""
+        run = self._run
+        return run.log.waits_for if run is not None and run.running and not run.endpoints else ""
 
     @property
     def data_dir(self) -> str:
@@ -186,18 +155,18 @@ class Member(Started):
     @property
     def running(self) -> bool:
         """Whether the process runs. It may be paused."""
-        return self._process is not None and self._process.poll() is None
+        return self._run is not None and self._run.running
 
     @property
     def paused(self) -> bool:
         """Whether ``pause`` has suspended the process."""
-        return self._paused and self.running
+        return self._run is not None and self._run.is_paused and self._run.running
 
     @property
     def pid(self) -> int:
         """The process ID of the present run, or of the last one."""
-        assert self._process is not None, "the member was never started"
-        return self._process.pid
+        assert self._run is not None, "the member was never started"
+        return self._run.process.pid
 
     # -- life ----------------------------------------------------------------------------------------------
 
@@ -211,10 +180,11 @@ class Member(Started):
             StartError: It ended, or took longer than ``start_timeout``.
             RuntimeError: The program uses gevent or eventlet in place of threads.
         """
-        if self._is_inherited and self.running and self._endpoints:
-            return self
-        if self.running or not self._is_end_wanted:  # a fork may start one that its owner has stopped
-            self._check_owner()
+        if (run := self._run) is not None:
+            if self._is_inherited and run.running and run.endpoints:
+                return self
+            if run.running or not run.is_end_wanted:  # a fork may start one that its owner has stopped
+                self._check_owner()
         if has_green_threads():
             raise RuntimeError(
                 "gevent or eventlet has replaced the threads that read the member's output; "
@@ -223,11 +193,11 @@ class Member(Started):
         with self._starting:
             self._finish_stop()
             if not self.running:
-                self._release()
-                self._is_start_awaited = wait
+                if self._run is not None:
+                    self._run.release()
                 try:
                     self._addresses = self._options.address_flags(self._ports)
-                    uninterrupted(self._spawn)
+                    uninterrupted(partial(self._spawn, is_awaited=wait))
                 except OSError as error:
                     self._ports.release()
                     raise StartError(f"{self.name} cannot start: {error}") from error
@@ -242,18 +212,18 @@ class Member(Started):
             StartError: It has failed, or took too long. In that case, the call kills the member.
                 ``ready.wait(seconds)`` leaves it running.
         """
-        if self._process is None:
+        if (run := self._run) is None:
             raise StartError(f"{self.name} was never started; call start() or use a `with` block")
-        if self._is_inherited and self._endpoints:
+        if self._is_inherited and run.endpoints:
             return
         self._check_owner()
         seconds = self._start_seconds if timeout is USUAL_TIMEOUT else self._options.start_seconds(timeout)
         try:
-            self._wait_start(seconds)
+            run.wait_start(seconds)
         except BaseException:
-            self._is_start_awaited = False
+            run.is_awaited = False
             raise
-        if not self._endpoints:
+        if not run.endpoints:
             self._fail(seconds)
 
     def wait_failure(self, timeout: float | None = None) -> MemberDiedError | None:
@@ -270,27 +240,21 @@ class Member(Started):
         self._check_owner()
         return await self._failures.wait_in_loop()
 
-    def _wait_start(self, timeout: float) -> bool:
-        """Wait until the member serves clients or has ended. Return False after the timeout."""
-        limit = None if math.isinf(timeout) else timeout
-        with self._lock:
-            return bool(self._changed.wait_for(lambda: self._endpoints or self._output_ended, limit))
-
     def stop(self, timeout: float = STOP_SECONDS) -> int:
         """Stop the member and return its exit status. If it takes longer than ``timeout``, kill it."""
         self.begin_stop()
-        return self._wait_end(timeout)
+        return 0 if self._run is None else self._run.wait_end(timeout)
 
     def begin_stop(self) -> None:
         """Make the member stop, without waiting for that."""
-        self._signal(signal.SIGTERM)
-        self._stopping = True
-        self.resume()
+        if run := self._own_run():
+            run.begin_stop()
 
     def kill(self) -> None:
         """Kill the process, so that it cannot write or send anything more."""
-        self._signal(signal.SIGKILL)
-        self._wait_end(STOP_SECONDS)
+        if run := self._own_run():
+            run.begin_kill()
+            run.wait_end()
 
     def restart(self) -> Self:
         """Stop the member if it runs, and start it with the same data."""
@@ -299,13 +263,13 @@ class Member(Started):
 
     def pause(self) -> None:
         """Suspend the process. Its connections stay open, but it does not respond."""
-        self._signal(signal.SIGSTOP)
-        self._paused = self._was_paused = True
+        if run := self._own_run():
+            run.pause()
 
     def resume(self) -> None:
         """Resume the process after ``pause``."""
-        self._paused = False
-        self._signal(signal.SIGCONT)
+        if run := self._own_run():
+            run.resume()
 
     def close(self) -> None:
         """Stop the member, close its clients, and remove temporary data. A fork closes only the clients."""
@@ -315,7 +279,8 @@ class Member(Started):
         if self._failpoints and self._kept_dir is None:
             self.kill()  # a failpoint may keep it from stopping
         self.stop()
-        self._release()
+        if self._run is not None:
+            self._run.release()
         self._ports.release()
         self._failures.close()
         self._working_dir, self._has_served = "", False
@@ -337,8 +302,8 @@ class Member(Started):
         Leases and elections do not follow it. Log lines, expiring tokens and keys of the v2 API do.
         """
         assert self.running, "the member does not run"
-        self._set_now(f"clock={seconds}")
-        self._clock_error += seconds
+        if run := self._own_run():
+            run.step_clock(seconds)
 
     def set_failpoint(self, name: str, terms: str) -> None:
         """Set a failpoint of etcd, as in ``set_failpoint("raftBeforeSave", 'sleep("100ms")')``.
@@ -355,26 +320,11 @@ class Member(Started):
             raise ValueError(f"no failpoint is named {name!r}; there are {', '.join(failpoint.ETCD_NAMES)}")
         if not failpoint.are_terms(terms or "off"):
             raise ValueError(f'{terms!r} are no terms of gofail, such as panic or sleep("1s")')
-        if self.running:
-            self._set_now(f"{name}={terms}")
+        if self.running and (run := self._own_run()):
+            run.set_failpoint(f"{name}={terms}")
         self._failpoints[name] = terms  # for the next start
         if not terms:
             del self._failpoints[name]
-
-    def _set_now(self, failpoint: str) -> None:
-        self._check_owner()
-        with self._lock:
-            with suppress(BrokenPipeError):
-                os.write(self._input, f"{failpoint}\n".encode())
-            number = self._asked  # other threads may ask before the answer comes
-            self._asked += 1
-            if self.paused:
-                return  # it reads that when it continues
-            self._changed.wait_for(lambda: len(self._answers) > number or self._output_ended, STOP_SECONDS)
-            if not self._output_ended and self._answers[number : number + 1] != [failpoint]:
-                raise ValueError(f"the member did not accept {failpoint}")
-        if self._output_ended:  # the process is ending, for example because of a failpoint
-            self._wait_end(STOP_SECONDS)
 
     def heal(self) -> None:
         """End all faults: those of disk and clock, failpoints and ``pause``. Start the member if needed."""
@@ -387,9 +337,8 @@ class Member(Started):
     def clear_failpoints(self) -> None:
         """Disable all failpoints, and undo ``step_clock``."""
         self._finish_stop()
-        if self._clock_error and self.running:
-            self._set_now(f"clock={-self._clock_error}")
-            self._clock_error = 0.0
+        if self._run is not None and self._run.clock_error and self.running:
+            self.step_clock(-self._run.clock_error)
         for name in list(self._failpoints):
             self.set_failpoint(name, "")
 
@@ -398,7 +347,7 @@ class Member(Started):
     @property
     def _is_inherited(self) -> bool:
         """Whether this process is a fork of the one that has started the member."""
-        return self._process is not None and not self._process.is_own
+        return self._run is not None and not self._run.process.is_own
 
     def _check_owner(self) -> None:
         if self._is_inherited:
@@ -406,14 +355,15 @@ class Member(Started):
                 f"this process is a fork of the one that started {self.name}, and can only use its clients"
             )
 
+    def _own_run(self) -> Run | None:
+        """Return the last run, if there is one. Raises RuntimeError in a fork."""
+        self._check_owner()
+        return self._run
+
     def _state(self) -> str:
         if self._failures.error is not None:
             return str(self._failures.error)
-        if not self.running:
-            return "not started" if self._process is None else "stopped"
-        if self._paused:
-            return "paused"
-        return "ready" if self._endpoints else self._run_log.waits_for or "starting"
+        return "not started" if self._run is None else self._run.state
 
     def _why_silent(self) -> str:
         state = self._state()
@@ -421,7 +371,7 @@ class Member(Started):
             return state
         return "" if state == "ready" else f"the state of the embedded member {self.name} is: {state}"
 
-    def _spawn(self) -> None:
+    def _spawn(self, *, is_awaited: bool) -> None:
         parent = starter(in_memory=self._in_memory)
         if not os.path.isdir(self._working_dir):  # a restart must find the same files for relative paths
             try:
@@ -430,31 +380,27 @@ class Member(Started):
                 self._working_dir = parent.directory
         if not self.data_dir:
             self._temporary_dir = tempfile.mkdtemp(dir=parent.directory)
-        self._endpoints, self._paused, self._output_ended = (), False, False
-        self._stopping = self._was_paused = self._is_end_wanted = False
-        self._asked = 0
-        self._clock_error = 0.0
-        self._answers.clear()
-        self._run_log = log.RunLog(self._log)
         self._failures.begin()
-        pipes = [os.pipe() for _ in range(3)]
-        (their_input, self._input), (output, their_output), (errors, their_errors) = pipes
-        theirs = (their_input, their_output, their_errors)
         failpoints = ";".join(f"{name}={terms}" for name, terms in self._failpoints.items())
         environment = clean_environment({FAILPOINTS_FROM_INPUT: "1", "GOFAIL_FAILPOINTS": failpoints})
         if self._options.follows_peers and not self.initial_cluster:
             environment[FOLLOWS_PEERS] = "1"
-        try:
-            self._process = parent.start(self._command(), environment, self._working_dir, theirs)
-        finally:
-            for descriptor in theirs:
-                os.close(descriptor)
-        reads = partial(self._read_output, output), partial(self._read_log, errors, self._process, parent)
-        self._readers = [
-            threading.Thread(target=read, name=f"kvorum-{self.name}", daemon=True) for read in reads
-        ]
-        for reader in self._readers:
-            reader.start()
+        self._run = Run(
+            parent,
+            self._command(),
+            environment,
+            working_dir=self._working_dir,
+            data_dir=self.data_dir,
+            ready=self.ready,
+            logger=self._log,
+            is_awaited=is_awaited,
+        )
+        self._run.follow(self.name, self._note_ready, self._failures)
+
+    def _note_ready(self, endpoints: Sequence[str]) -> None:
+        self._options.after_start(self._ports, self._log)
+        hints.explain(endpoints, self)
+        self._has_served = True
 
     def _command(self) -> list[str]:
         flags = {
@@ -473,98 +419,30 @@ class Member(Started):
             flags["log-outputs"] = ",".join("stderr" if name in _STDOUT else name for name in outputs)
         return ["kvorum", "--ephemeral", *(hidden(f"--{name}={text}") for name, text in flags.items())]
 
-    def _read_output(self, descriptor: int) -> None:
-        """Read the address, then the failpoints that were set."""
-        with os.fdopen(descriptor) as output:
-            for line in output:
-                if line.startswith("{"):
-                    self._options.after_start(self._ports, self._log)
-                with self._lock:
-                    if line.startswith("{"):
-                        self._endpoints = tuple(json.loads(line)["endpoints"])
-                        hints.explain(self._endpoints, self)
-                        self._has_served = True
-                        self.ready.set()
-                    else:
-                        self._answers.append(line.rstrip("\n"))
-                    self._changed.notify_all()
-        self.ready.clear()
-        with self._lock:
-            self._output_ended = True
-            self._changed.notify_all()
-
-    def _read_log(self, descriptor: int, process: MemberProcess, parent: Starter) -> None:
-        """Forward the log. It ends with the process, which is a failure unless the program has caused it."""
-        with os.fdopen(descriptor, errors="replace") as errors:
-            for line in errors:
-                self._run_log.forward(line.rstrip("\n"))
-        status = process.wait()
-        self._clean_up_after(process)
-        self._wait_start(math.inf)  # the other reader may still have the line that says that it was ready
-        self.ready.clear()
-        if not (self._is_end_wanted or parent.is_closed):
-            reason = "the process that starts members was killed" if process.is_orphan else ""
-            error = died(self.name, status, reason or self._run_log.last_words)
-            self._failures.report(error, is_raised=self._is_start_awaited and not self._endpoints)
-
     def _fail(self, timeout: float) -> NoReturn:
         """Close the member that did not start, and raise StartError. Keep the data of one that has served."""
+        run = self._run
+        assert run is not None
         reason = f"did not serve clients in {timeout:g} s"
         if self.waiting_for:
             reason += f" ({self.waiting_for})"
-        if self._output_ended:
-            reason = f"ended with status {self._wait_end(STOP_SECONDS)}"
+        if run.has_output_ended:
+            reason = f"ended with status {run.wait_end()}"
         self.kill()
-        self._release()  # the end of the log is there when its reader has ended
+        run.release()
         if self._kept_dir is not None and is_in_use(self._kept_dir):  # the log may only name a port
             reason += f", and another member is using its data directory {self._kept_dir}"
         if not self._has_served:
             self.close()
         if "log-outputs" in self._flags:
             reason += f" (it logs to {self._flags['log-outputs']})"
-        raise StartError("\n".join((f"{self.name} {reason}; the end of its log:", *self._run_log.tail)))
+        raise StartError("\n".join((f"{self.name} {reason}; the end of its log:", *run.log.tail)))
 
     def _interrupt_start(self) -> None:
-        self._signal(signal.SIGKILL)  # it may wait for other members, or for a failpoint that delays SIGTERM
-
-    def _signal(self, number: signal.Signals) -> None:
-        self._check_owner()
-        if self._process is not None and self.running:
-            self._is_end_wanted |= number in (signal.SIGTERM, signal.SIGKILL)
-            self._process.send_signal(number)
+        if run := self._own_run():
+            run.begin_kill()  # it may wait for other members, or for a failpoint that delays SIGTERM
 
     def _finish_stop(self) -> None:
         """Wait for the end that ``begin_stop`` has asked for."""
-        if self._stopping:
-            self._wait_end(STOP_SECONDS)
-
-    def _wait_end(self, timeout: float) -> int:
-        if self._process is None:
-            return 0
-        try:
-            return self._process.wait(timeout)
-        except subprocess.TimeoutExpired:
-            self._process.send_signal(signal.SIGKILL)
-            return self._process.wait()
-        finally:
-            self.ready.clear()
-            self._clean_up_after(self._process)
-
-    def _clean_up_after(self, process: MemberProcess) -> None:
-        """Remove the leftovers of a killed process once, before the program can delete its directory."""
-        if not process.is_own or not process.poll() or process.is_orphan:
-            return
-        with self._cleaning:
-            if self._cleaned is not process and self.data_dir:
-                from kvorum.embed.leftovers import remove_leftovers  # imported here, because it loads LMDB
-
-                remove_leftovers(os.path.join(self._working_dir, self.data_dir))
-                self._cleaned = process
-
-    def _release(self) -> None:
-        """Close the pipes of a run that has ended."""
-        readers, self._readers = self._readers, []
-        if readers:
-            os.close(self._input)
-        for reader in readers:
-            reader.join()
+        if self._run is not None and self._run.is_stopping:
+            self._run.wait_end()

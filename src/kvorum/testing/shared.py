@@ -86,10 +86,10 @@ class Shared(Generic[S]):
 
     def _is_emptied(self, served: S) -> bool:
         """Remove faults and data. Return False if that fails, for example because of authentication."""
-        running = [member for member in _members(served) if member.running]
-        if not running or any(member._stopping for member in running):
+        running = [run for member in _members(served) if (run := member._run) and run.running]
+        if not running or any(run.is_stopping for run in running):
             return False  # new members start sooner: these may lack a majority, or hang while they stop
-        if any(member._was_paused for member in running):
+        if any(run.was_paused for run in running):
             return False  # it may still accept a connection of the last test, with a write in it
         if parse_bool(merge_flags(self._flags, {})["enable-v2"]):
             return False  # the keys and users of the v2 API are not removed
