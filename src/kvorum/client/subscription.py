@@ -65,7 +65,7 @@ class _Subscription:
     @property
     def stale(self) -> bool:
         """Whether no member sends the changes now: during an outage or a refusal, and after the end."""
-        return not self.active or self._source._failures > 0 or self._source._call is None
+        return not self.active or self._source._retries.failures > 0 or self._source._call is None
 
     @property
     def error(self) -> Exception | None:

@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from enum import Enum
 from itertools import islice, repeat
 from typing import TYPE_CHECKING, Any, Final, final
 
@@ -21,20 +22,19 @@ from kvorum.client.keys import Keys, key_range, prefix
 from kvorum.client.results import KeyValue, key_value
 from kvorum.client.threads import forks
 from kvorum.client.transport.calls import ClientStream, second_reader, wait_readable
-from kvorum.client.transport.deadlines import refusal_seconds, retry_seconds
 from kvorum.client.transport.ends import may_resume
 from kvorum.client.transport.session import decode
 from kvorum.client.transport.slow_read import patience_seconds
 from kvorum.client.watching.attempts import WatchAttempts
+from kvorum.client.watching.cursor import ALL_WATCHES, ProgressRequests, WatchCursor
 from kvorum.client.watching.progress import keep_current
+from kvorum.client.watching.retries import WatchRetries
 from kvorum.client.watching.start import WatchStart
 from kvorum.errors import (
     CODE_NAMES,
     ERR_AUTH_FAILED,
     ERR_COMPACTED,
     ERR_FUTURE_REV,
-    ERR_NO_LEADER,
-    PERMISSION_DENIED,
     RESOURCE_EXHAUSTED,
     UNAVAILABLE,
     UNKNOWN,
@@ -51,8 +51,6 @@ _NOT_BEGUN: Final = "the member has not begun the watch in time"
 _RESTORED: Final = "the history that the watch has seen was replaced, as by the restore of a backup"
 _CHECKED_KEYS: Final = 10_000
 """The largest range that a resuming watch searches for unseen writes, because the member reads all of it."""
-_ALL_WATCHES: Final = -1
-"""The watch ID in the response to a request for progress."""
 _DELETE: Final = kv_pb2.Event.DELETE
 _PROGRESS_REQUEST: Final = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
 
@@ -112,6 +110,26 @@ class _Answer:
 
 
 @final
+class _Phase(Enum):
+    """The life of a watch. Once a member has confirmed it, it is continued for as long as it takes."""
+
+    STARTING = False, False
+    ACTIVE = True, False
+    CLOSED = True, True
+    CLOSED_EARLY = False, True
+
+    def __init__(self, has_begun: bool, is_closed: bool) -> None:
+        self.has_begun = has_begun
+        self.is_closed = is_closed
+
+    def after_confirmation(self) -> "_Phase":
+        return _Phase.CLOSED if self.is_closed else _Phase.ACTIVE
+
+    def after_close(self) -> "_Phase":
+        return _Phase.CLOSED if self.has_begun else _Phase.CLOSED_EARLY
+
+
+@final
 @guarded_async
 class AsyncWatch:
     """The changes of a key or a range, as an asynchronous iterator.
@@ -141,18 +159,6 @@ class AsyncWatch:
         EtcdError: The user may not read the keys, or the member refuses the watch for another reason.
     """
 
-    _confirming: ClientStream | None = None
-    """The stream on which the watch has asked for progress by itself, because its member is reliable."""
-    _confirmed = 0
-    """The last response to that. The watch survives compactions up to this revision."""
-    _quiet_since = 0
-    """The first revision since the last event that ``_next`` has passed because of progress, or 0."""
-    _unanswered = 0
-    """How often such a request was due since the last response."""
-    _failed_at = float("-inf")
-    _cluster_id = 0
-    _last: tuple[bytes, list[tuple[int, int]]] | None = None
-    """The key of the last event, and the ``_marks`` that a read of it must find before ``_next``."""
     _is_awaited = False
     """Whether a task waits for the watch to begin."""
     _resumes = True
@@ -178,38 +184,23 @@ class AsyncWatch:
         self._timeout_seconds: Final = timeout_seconds
         self._max_bytes: Final = max_bytes
         self._create: Final = _create_request(keys, previous=previous, puts=puts, deletes=deletes)
-        self._next = start_revision
-        """The first revision that was not read. 0 before a watch from now on has begun."""
-        self._reached = 0
-        """The highest revision of the store that a member has reported."""
-        self._wants_progress = False
-        self._progress_answers = 0
-        self._progress = -1
-        """The response to ``request_progress``. It may come too early, so the watch never resumes here."""
+        self._phase = _Phase.STARTING
+        self._cursor: Final = WatchCursor(self._create, start_revision)
+        self._progress: Final = ProgressRequests()
+        self._retries: Final = WatchRetries()
         self._written = 0
         """The client's newest write, until a watch from now on has skipped it."""
         self._work: asyncio.Task[None] | None = None
         """What the reader waits for while there is no stream."""
         self._resuming: asyncio.Task[None] | None = None
         """Opens the stream after a failed one."""
-        self._created = False
-        """Whether a member has confirmed the watch. From then on, it is continued for as long as it takes."""
-        self._failures = self._refusals = 0
         self._outlasts: Callable[[EtcdError], bool] = session.awaits_password
         """Tells which refusals the watch waits through once it has begun."""
-        self._member_failures = 0
-        """The failures since the last "no leader". A watch waits for a leader without a limit."""
-        self._failure: tuple[int, str] | None = None
-        """The code and message of the last error."""
-        self._has_new_login = False
         self._answer: _Answer | None = None
         """The response whose events are being converted."""
-        self._fragments: Final[list[Event]] = []
-        """The events of a revision whose end is missing."""
         self._events: Final[deque[Event]] = deque()
         """The unread events. The thread of a blocking reader may take the first of them at any time."""
         self._taken_events: Final = map(deque.popleft, repeat(self._events))  # raises IndexError without one
-        self._closed = False
         self._refusal: Exception | None = None
         """Why the watch could not begin, until its block or its first read has raised that."""
         self._start: WatchStart | None = None
@@ -220,7 +211,7 @@ class AsyncWatch:
         forks.register(self)
 
     def __repr__(self) -> str:
-        state = "closed" if self._closed else "active" if self._created else "not begun"
+        state = "closed" if self._phase.is_closed else "active" if self._phase.has_begun else "not begun"
         return f"<AsyncWatch {self._keys} revision={max(self.revision, 0)} {state}>"
 
     @property
@@ -231,12 +222,12 @@ class AsyncWatch:
         """
         with suppress(IndexError):  # no event waits
             return self._events[0].revision - 1
-        return max(self._next - 1, self._progress)
+        return self._cursor.revision
 
     @property
     def closed(self) -> bool:
         """Whether the watch has ended, and all its events were read."""
-        return self._closed and not self._events and self._refusal is None
+        return self._phase.is_closed and not self._events and self._refusal is None
 
     async def __aenter__(self) -> "AsyncWatch":
         await self._wait_begun(is_block=True)
@@ -270,14 +261,14 @@ class AsyncWatch:
         seconds = seconds_of(wait_seconds)
         if self.closed:
             await asyncio.sleep(0)  # a loop that does not check it must not block other tasks
-        answers = self._progress_answers
-        if self._start is not None or self._refusal is not None or not self._created or self._written:
+        answers = self._progress.answers
+        if self._start is not None or self._refusal is not None or not self._phase.has_begun or self._written:
             await self._wait_begun(is_block=False)
-        start = self._next
+        start = self._cursor.next
         try:
             async with timeouts.after(seconds) as waiting:
-                while not self._events and not self._closed and self._next == start:
-                    if self._progress_answers > answers:
+                while not self._events and not self._phase.is_closed and self._cursor.next == start:
+                    if self._progress.answers > answers:
                         break
                     if events := await self._receive():
                         return events
@@ -297,13 +288,13 @@ class AsyncWatch:
         etcd may ignore the request while the watch is behind. Before 3.4.25 and 3.5.8 it responds at once,
         and older events may still follow. So the watch does not resume from such a response.
         """
-        self._wants_progress = True
-        if self._call is not None and self._created:
+        self._progress.want()
+        if self._call is not None and self._phase.has_begun:
             self._call.write(_PROGRESS_REQUEST)
 
     def close(self) -> None:
         """End the watch. Events that have arrived can still be read, but a huge response may be lost."""
-        self._closed, self._refusal = True, None
+        self._phase, self._refusal = self._phase.after_close(), None
         if self._call is not None:
             self._call.cancel()
         self._attempts.cancel()
@@ -349,7 +340,7 @@ class AsyncWatch:
                 start.end()
         self._start = None
         if start is not None and not is_block:
-            start.warn_of_gap(self._next - 1)
+            start.warn_of_gap(self._cursor.next - 1)
 
     async def _begin_unread(self) -> None:
         """Begin the watch before it has a reader, and keep an error for that reader."""
@@ -361,13 +352,13 @@ class AsyncWatch:
 
     async def _establish(self) -> None:
         """Ask members until one confirms the watch, for at most the client's timeout."""
-        if not self._next:
+        if not self._cursor.next:
             self._written = self._session.revision
         try:
             async with timeouts.after(self._timeout_seconds):
-                while not self._created and not self._closed:
+                while not self._phase.has_begun and not self._phase.is_closed:
                     self._events.extend(await self._receive())
-                if 0 < self._next <= self._written and not self._closed:
+                if 0 < self._cursor.next <= self._written and not self._phase.is_closed:
                     await self._unless_closed(self._skip_until(self._written))
                 self._written = 0
         except TimeoutError:
@@ -390,20 +381,10 @@ class AsyncWatch:
         self._finalizer = Finalizer(self._attempts.abandon)
         self._is_awaited = False
 
-    def _note_revision(self, revision: int) -> None:
-        """Record a revision that the store has reached. The watch fails if it resumes at a lower one."""
-        self._reached = max(self._reached, revision)
-
     def _confirm_position(self, call: ClientStream) -> None:
-        """Ask a reliable member for progress, without an empty batch for the reader.
-
-        The pause doubles while no response comes, because etcd's proxy only logs an error for each request.
-        """
-        if call is self._call:
-            self._unanswered = self._unanswered + 1 if call is self._confirming else 1
-            self._confirming = call
-            if self._unanswered.bit_count() == 1:
-                call.write(_PROGRESS_REQUEST)
+        """Ask a reliable member for progress, without an empty batch for the reader."""
+        if call is self._call and self._progress.is_due(call):
+            call.write(_PROGRESS_REQUEST)
 
     def _unread(self, event: Event) -> None:
         """Return an event once more, because its reader was interrupted."""
@@ -431,7 +412,7 @@ class AsyncWatch:
                     self._session.namespace.leave_events(response.events)
                 self._answer = _Answer(response, previous=self._create.prev_kv)
                 return await self._continue_response(self._answer)
-            if self._closed:
+            if self._phase.is_closed:
                 return ()
             raise error_of(UNAVAILABLE, "the member has ended the watch")
         except EtcdError as error:
@@ -455,11 +436,11 @@ class AsyncWatch:
 
     async def _open(self) -> ClientStream | None:
         """Ask members for the watch. Return the first stream with an answer, or None after ``close``."""
-        while not self._closed:
+        while not self._phase.is_closed:
             if self._attempts.needs_another:
                 if self._resuming is not None and self._resuming.done():
                     self._resuming.result()  # a reader that polls may never wait long enough for its error
-                await self._unless_closed(self._resume() if self._created else self._begin())
+                await self._unless_closed(self._resume() if self._phase.has_begun else self._begin())
             if self._resuming is not None:
                 self._resuming.cancel()  # it has ended, or an earlier attempt has got an answer
                 self._resuming = None
@@ -481,7 +462,7 @@ class AsyncWatch:
             call.max_message_bytes = self._max_bytes
         elif call.max_message_bytes < limits.MESSAGE_BYTES:
             self._create.fragment = True  # a large answer would end the stream
-        self._fragments.clear()
+        self._cursor.drop_fragments()
         if start_revision != self._create.start_revision:
             self._attempts.cancel()
             self._create.start_revision = start_revision
@@ -495,14 +476,16 @@ class AsyncWatch:
 
         etcd before 3.5.16 accepts a watch from the compacted revision, but leaves out its deletions.
         """
-        if not self._created:
-            return self._next
+        if not self._phase.has_begun:
+            return self._cursor.next
         is_replaced = not self._resumes
-        before, reached = max(self._next - 1, 1), self._reached
+        before, reached = max(self._cursor.next - 1, 1), self._cursor.reached
         try:
-            found = await self._read_key(before)
+            found = await self._range(self._cursor.probe(before))
             has_gone_back = found.header.revision < reached
-            is_replaced = is_replaced or self._contradicts(found) or await self._has_unseen_write(before)
+            is_replaced = (
+                is_replaced or self._cursor.contradicts(found) or await self._has_unseen_write(before)
+            )
         except CompactedError:
             return before
         except FutureRevisionError:
@@ -515,39 +498,20 @@ class AsyncWatch:
             raise FutureRevisionError(ERR_FUTURE_REV.code, ERR_FUTURE_REV.message)
         if is_replaced:
             raise FutureRevisionError(ERR_FUTURE_REV.code, _RESTORED)
-        return self._next
-
-    def _contradicts(self, found: pb.RangeResponse) -> bool:
-        """Return whether a read before ``_next`` belongs to another history than the events so far."""
-        if not self._cluster_id:
-            return False
-        is_lost = self._last is not None and self._last[1] != _marks(found.kvs)
-        return is_lost or found.header.cluster_id != self._cluster_id
+        return self._cursor.next
 
     async def _has_unseen_write(self, revision: int) -> bool:
         """Return whether a key, as of a revision, has a write that the watch has passed as progress."""
-        create = self._create
-        if not self._quiet_since or pb.WatchCreateRequest.NOPUT in create.filters:
+        create, quiet_since = self._create, self._cursor.quiet_since
+        if not quiet_since or pb.WatchCreateRequest.NOPUT in create.filters:
             return False
         request = pb.RangeRequest(
             key=create.key or b"\0", range_end=create.range_end, revision=revision, count_only=True, limit=1
         )
         if not 0 < (await self._range(request)).count <= _CHECKED_KEYS:
             return False
-        request.count_only, request.keys_only, request.min_mod_revision = False, True, self._quiet_since
-        return any(
-            self._quiet_since <= kv.mod_revision <= revision for kv in (await self._range(request)).kvs
-        )
-
-    def _pass_quiet(self, revision: int) -> None:
-        """Continue after a revision up to which a member has reported that there are no further events."""
-        if revision >= self._next:
-            self._quiet_since, self._next = self._quiet_since or self._next, revision + 1
-
-    async def _read_key(self, revision: int = 0) -> pb.RangeResponse:
-        """Read as little as possible of the watched keys, as of a revision."""
-        key = self._last[0] if self._last else self._create.key or b"\0"
-        return await self._range(pb.RangeRequest(key=key, count_only=not self._last, revision=revision))
+        request.count_only, request.keys_only, request.min_mod_revision = False, True, quiet_since
+        return any(quiet_since <= kv.mod_revision <= revision for kv in (await self._range(request)).kvs)
 
     async def _range(self, request: pb.RangeRequest) -> pb.RangeResponse:
         return await self._session.call(
@@ -559,8 +523,8 @@ class AsyncWatch:
         self._attempts.avoid_members(self._session.channel)
         if self._call is not None:
             self._session.channel.avoid(self._call.connection)
-        if self._failure:
-            return error_of(*self._failure)
+        if self._retries.last_error:
+            return error_of(*self._retries.last_error)
         if self._call is None and not self._attempts.streams:
             return self._session.channel.no_answer()
         return error_of(UNAVAILABLE, _NOT_BEGUN)
@@ -570,9 +534,9 @@ class AsyncWatch:
 
         A read confirms that the cluster has this revision. It may have been restored from an older backup.
         """
-        now = await self._read_key()
+        now = await self._range(self._cursor.probe())
         if now.header.revision >= written:
-            self._next = written + 1
+            self._cursor.move_to(written + 1)
 
     async def _unless_closed(self, work: Coroutine[Any, Any, None]) -> None:
         """Do something that ends early after ``close``, or if an earlier attempt gets an answer."""
@@ -587,48 +551,33 @@ class AsyncWatch:
 
     async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
         """Prepare the next attempt after an error that another one may not get. Raise every other error."""
-        self._failure = error.code, error.message
-        self._member_failures = 0 if error.message == ERR_NO_LEADER.message else self._member_failures + 1
+        self._retries.note_error(error)
         if call is not None and self._asks_for_fragments(error, call):
             return
-        if isinstance(error, CompactedError) and 0 < self._next <= min(
-            error.compact_revision, self._confirmed
-        ):
-            # Skip only what is gone, because a restored cluster may have reused the later revisions.
-            self._pass_quiet(min(error.compact_revision, self._confirmed))
+        if isinstance(error, CompactedError) and self._cursor.pass_compaction(error.compact_revision):
             return
-        needs_login = self._session.is_stale_token(error)
-        if error.code == PERMISSION_DENIED and not self._has_new_login:
-            # etcd 3.5.1 says this also if the token is too old.
-            self._has_new_login = needs_login = self._session.forget_login()
-        if needs_login:
+        if self._retries.needs_login(error, self._session.is_stale_token(error), self._session.forget_login):
             self._attempts.cancel()  # they have the same token
         else:
             is_transient = may_resume(error.code, error.message)
-            if not is_transient and self._created and self._resumes and self._outlasts(error):
+            if not is_transient and self._phase.has_begun and self._resumes and self._outlasts(error):
                 await self._wait_after_refusal(error)
                 return
-            is_last = self._timeout_seconds is None and self._member_failures > limits.RETRIES
-            if not is_transient or (not self._created and (call is None or is_last)):
+            is_last = self._timeout_seconds is None and self._retries.are_exhausted
+            if not is_transient or (not self._phase.has_begun and (call is None or is_last)):
                 self.close()
                 raise error
             if call is not None:
                 self._session.channel.note_broken(call)
-        self._failures += 1
-        now = asyncio.get_running_loop().time()
-        is_soon, self._failed_at = now - self._failed_at < limits.FIRST_RETRY_SECONDS * 2, now
-        if self._failures > 1:
-            await self._unless_closed(asyncio.sleep(retry_seconds(self._failures)))
-        elif is_soon:  # each stream may end just after its confirmation
-            await self._unless_closed(asyncio.sleep(limits.FIRST_RETRY_SECONDS))
+        if (seconds := self._retries.count_failure(asyncio.get_running_loop().time())) is not None:
+            await self._unless_closed(asyncio.sleep(seconds))
 
     async def _wait_after_refusal(self, error: EtcdError) -> None:
         """Pause, since the program may be about to call ``set_password``, or an operator to grant a role."""
-        if not self._refusals:
+        if not self._retries.refusals:
             _LOGGER.warning("the watch of %s was refused, and retries: %s", self._keys, error.message)
         self._attempts.cancel()
-        self._failures, self._refusals = self._failures + 1, self._refusals + 1
-        await self._unless_closed(asyncio.sleep(refusal_seconds(self._refusals - 1)))
+        await self._unless_closed(asyncio.sleep(self._retries.count_refusal()))
 
     def _asks_for_fragments(self, error: EtcdError, call: ClientStream) -> bool:
         """Ask for fragments from now on if a stream ended in a large response. Return whether to retry now.
@@ -648,62 +597,25 @@ class AsyncWatch:
         return is_too_large
 
     def _take(self, response: pb.WatchResponse, converted: Sequence[Event]) -> Sequence[Event]:
-        """Return the events of a response, and note where to continue.
-
-        If further parts of the response follow, the last revision waits for them. The others do not, because
-        all parts together can be larger than what a bad connection ever carries.
-        """
-        # etcd's gRPC proxy may confirm a watch with its start revision, which the store has not reached.
-        if not response.created or response.header.revision != self._create.start_revision:
-            self._note_revision(response.header.revision)
-        events = self._fragments + [event for event in converted if event.kv.mod_revision >= self._next]
-        self._fragments.clear()
-        if response.fragment and events:
-            last = events[-1].revision
-            self._fragments.extend(event for event in events if event.revision == last)
-            del events[-len(self._fragments) :]
+        """Return the new events of a response, and act on a confirmation or on progress."""
+        events = self._cursor.take(response, converted)
         if response.created:
-            if not self._created and self._resumes:
+            if not self._phase.has_begun and self._resumes:
                 keep_current(self)
-            self._created = True
-            self._cluster_id = self._cluster_id or response.header.cluster_id
+            self._phase = self._phase.after_confirmation()
             self._session.cluster_id = response.header.cluster_id or self._session.cluster_id
-            self._failures = self._member_failures = self._refusals = 0
+            self._retries.note_success()
             self._attempts.cancel()
-            self._has_new_login = False
-            if not self._next:
-                self._next = response.header.revision + 1
-            if self._wants_progress:
+            if self._progress.is_wanted:
                 self.request_progress()
-        elif response.watch_id == _ALL_WATCHES:
-            self._note_progress(response.header.revision)
-        elif events:
-            self._next, self._last, self._quiet_since = events[-1].revision + 1, None, 0
-            if self._confirmed >= self._next:  # that progress belongs to the history before a restore
-                self._confirmed, self._progress = 0, -1
-            if response.events and not (response.fragment or self._create.filters):
-                raw = response.events[-1]
-                self._last = raw.kv.key, [] if raw.type == _DELETE else _marks([raw.kv])
-        elif not response.fragment and not response.events:
-            # A sign of progress: the member has sent all events up to this revision.
-            self._pass_quiet(response.header.revision)
+        elif response.watch_id == ALL_WATCHES:
+            if self._resumes:
+                is_reliable = self._progress.reliable_stream is self._call
+                self._cursor.note_progress(response.header.revision, is_reliable=is_reliable)
+                self._progress.note_response()
+            else:
+                self._progress.ignore_response()
         return events
-
-    def _note_progress(self, revision: int) -> None:
-        if not self._resumes:  # the response only keeps the stream from being idle
-            self._unanswered = 0
-            return
-        if self._confirming is self._call:
-            self._confirmed = max(self._confirmed, revision)
-        if self._wants_progress or not self._unanswered:
-            self._progress_answers += 1
-        self._wants_progress, self._unanswered = False, 0
-        self._progress = max(self._progress, revision)
-
-
-def _marks(kvs: Iterable[kv_pb2.KeyValue]) -> list[tuple[int, int]]:
-    """Return what identifies these writes, without keeping their values."""
-    return [(kv.mod_revision, hash(kv.value)) for kv in kvs]
 
 
 async def begun(create: Callable[[], AsyncWatch]) -> AsyncWatch:

@@ -8,7 +8,8 @@ from typing import Any, Final, final
 
 from kvorum.client.errors import EtcdError
 from kvorum.client.transport.calls import ClientStream
-from kvorum.client.watch import _ALL_WATCHES, AsyncWatch, _Answer
+from kvorum.client.watch import AsyncWatch, _Answer
+from kvorum.client.watching.cursor import ALL_WATCHES
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_NO_LEADER
 from kvorum.etcd3.events import Event, new_event
 from kvorum.proto import rpc_pb2 as pb
@@ -31,11 +32,12 @@ class Source(AsyncWatch):  # type: ignore[misc]  # it is final for users
         response = answer.response
         received: list[Any] = [*map(new_event, response.events)]
         events: Any = received
-        if received and received[0].revision >= self._next and not (response.fragment or self._fragments):
+        cursor = self._cursor
+        if received and received[0].revision >= cursor.next and not (response.fragment or cursor.fragments):
             self._take(response, received[-1:])  # all are new, and only the last says where to resume
         else:
             events = self._take(response, received)
-        is_notification = not (received or response.created or response.watch_id == _ALL_WATCHES)
+        is_notification = not (received or response.created or response.watch_id == ALL_WATCHES)
         if events and response.fragment:  # its header also covers the events that are still to come
             response.header.revision = events[-1].revision
         if events or (self.reports_progress and is_notification):
@@ -47,9 +49,10 @@ class Source(AsyncWatch):  # type: ignore[misc]  # it is final for users
 
     async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
         is_late = time.monotonic() >= self.leader_deadline
-        if is_late and not self._created and error.message == ERR_NO_LEADER.message:
+        if is_late and not self._phase.has_begun and error.message == ERR_NO_LEADER.message:
             raise EtcdError(DEADLINE_EXCEEDED, "no member has got a leader in time")
         await super()._recover(error, call)
-        if self._created and self._failures > 1 and not self._is_interrupted and not self._closed:
+        is_active = self._phase.has_begun and not self._phase.is_closed
+        if is_active and self._retries.failures > 1 and not self._is_interrupted:
             self._is_interrupted = True
             _LOGGER.warning("the watch of %r is interrupted, and will resume: %s", self._create.key, error)

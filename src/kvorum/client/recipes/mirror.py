@@ -128,15 +128,15 @@ class Mirror(Generic[T]):
         if self._is_behind or not self._is_open() or ((task := self._task) is not None and task.paused):
             return True
         watch = self._watch
-        if watch is None or not (watch._created or watch._closed):
+        if watch is None or not (watch._phase.has_begun or watch._phase.is_closed):
             return self._inherited or self._has_warned
-        return watch._closed or _is_interrupted(watch)
+        return watch._phase.is_closed or _is_interrupted(watch)
 
     @property
     def in_doubt(self) -> bool:
         """Whether the keys must be read again before ``revision`` can be compared with the store's."""
         watch = self._watch
-        return not self.closed and watch is not None and (watch._closed or _is_interrupted(watch))
+        return not self.closed and watch is not None and (watch._phase.is_closed or _is_interrupted(watch))
 
     def describe(self) -> str:
         """Return the prefix and the state for a ``repr``, without values."""
@@ -243,7 +243,7 @@ class Mirror(Generic[T]):
         elif is_same and newest.revision > self.revision > 0:
             self.revision = newest.revision
             if self._watch is not None:
-                self._watch._note_revision(newest.revision)
+                self._watch._cursor.note_revision(newest.revision)
             self._wake()
         return newest.revision
 
@@ -350,7 +350,7 @@ class Mirror(Generic[T]):
                     await self._load(self._client)
                 must_load = True
                 watch = self._watch = self._client.watch(self._range, start_revision=self.revision + 1)
-                watch._note_revision(self.revision)
+                watch._cursor.note_revision(self.revision)
                 watch._resumes = False
                 async with watch:
                     refusals = 0
@@ -380,7 +380,8 @@ class Mirror(Generic[T]):
             events = await watch.batch(wait_seconds=limits.QUIET_OUTAGE_SECONDS)
             self._apply(events, watch.revision)
             if was_interrupted and _is_interrupted(watch):
-                self._warn(watch._failure[1] if watch._failure else "no member responds")
+                error = watch._retries.last_error
+                self._warn(error[1] if error else "no member responds")
             was_interrupted = _is_interrupted(watch)
 
     def _warn(self, reason: object) -> None:
@@ -418,4 +419,4 @@ class Mirror(Generic[T]):
 
 def _is_interrupted(watch: AsyncWatch) -> bool:
     """Return whether a watch has failed, and no member has confirmed it since."""
-    return watch._failures > 0 or (watch._created and watch._call is None)
+    return watch._retries.failures > 0 or (watch._phase.has_begun and watch._call is None)

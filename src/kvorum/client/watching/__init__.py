@@ -1,1 +1,1 @@
-"""The parts of ``client/watch.py``: how a watch starts, and how it keeps its position current."""
+"""The parts of ``client/watch.py``: how a watch starts, keeps its position, and retries."""

@@ -51,7 +51,7 @@ class CurrentWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
 
     async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
         if isinstance(error, CompactedError | FutureRevisionError):
-            if not self._created:
+            if not self._phase.has_begun:
                 return
             error, call = error_of(UNAVAILABLE, error.message), None
         await super()._recover(error, call)
@@ -60,7 +60,8 @@ class CurrentWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
         events = []
         if self._read is not None:
             (revision, found), self._read = self._read, None
-            events, self._next = self._differences(revision, found), revision + 1
+            events = self._differences(revision, found)
+            self._cursor.move_to(revision + 1)
         wanted = []
         for event in (*events, *super()._take(response, converted)):
             previous = self._known.pop(event.key, None)
@@ -72,7 +73,7 @@ class CurrentWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
 
     def _differences(self, revision: int, found: Sequence[KeyValue]) -> list[Event]:
         gone = self._known.keys() - {kv.key for kv in found}
-        if not (found or self._created or self._create.range_end):
+        if not (found or self._phase.has_begun or self._create.range_end):
             gone = {self._create.key}
         events = [Event(kv, False) for kv in found if kv != self._known.get(kv.key)]
         events += (Event(KeyValue(key, b"", revision, 0, 0, 0), True) for key in sorted(gone))

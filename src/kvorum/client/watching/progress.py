@@ -44,7 +44,7 @@ def keep_current(watch: "AsyncWatch", responses: int = 0) -> None:
 
 
 def _tick(reference: "weakref.ref[AsyncWatch]", responses: int) -> None:
-    if (watch := reference()) is None or watch._closed or watch._session.closed:
+    if (watch := reference()) is None or watch._phase.is_closed or watch._session.closed:
         return
     if (call := watch._call) is None or call.is_readable:
         keep_current(watch)

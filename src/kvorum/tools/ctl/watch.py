@@ -9,7 +9,8 @@ from kvorum.client.errors import EtcdError, FutureRevisionError
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.ends import is_from_learner, may_resume
 from kvorum.client.transport.session import ClientSession
-from kvorum.client.watch import _ALL_WATCHES, _RESTORED, AsyncWatch, Event, _Answer, _events_of
+from kvorum.client.watch import _RESTORED, AsyncWatch, Event, _Answer, _events_of
+from kvorum.client.watching.cursor import ALL_WATCHES
 from kvorum.proto import rpc_pb2 as pb
 
 _RETRY_SECONDS: Final = 0.2
@@ -29,7 +30,7 @@ class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
         )  # fmt: skip
         self._create.CopyFrom(request)
         self._create.progress_notify = True  # with an old etcd, only these let it outlast a compaction
-        self._next = request.start_revision
+        self._cursor.move_to(request.start_revision)
         self._shows_notifications: Final = request.progress_notify
         self._asked = 0
         """The user's requests for progress that have no response yet."""
@@ -66,7 +67,7 @@ class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
             await super()._first_revision()
         except FutureRevisionError as error:
             raise FutureRevisionError(error.code, _RESTORED) from None
-        return min(self._next, MAX_INT64)  # a broken member may send any number
+        return min(self._cursor.next, MAX_INT64)  # a broken member may send any number
 
     def _error_of(self, cancellation: pb.WatchResponse) -> EtcdError:
         self._response = cancellation
@@ -76,7 +77,7 @@ class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
         self._answer, response = None, answer.response
         # The last event says where to resume.
         self._take(response, [*_events_of(response.events[-1:], previous=False)])
-        if response.watch_id != _ALL_WATCHES:
+        if response.watch_id != ALL_WATCHES:
             if response.events or (self._shows_notifications and not response.created):
                 self._response = response
         elif self._asked:
@@ -89,12 +90,12 @@ class ResponseWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
     async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
         if self._session.channel.was_always_mixed(error):
             raise error
-        if not self._created and may_resume(error.code, error.message):
+        if not self._phase.has_begun and may_resume(error.code, error.message):
             if call is None:
                 await asyncio.sleep(_RETRY_SECONDS)
                 return
             is_refused = self._response is not None or is_from_learner(error.message)
-            if is_refused and self._failures >= len(self._session.channel.addresses):
+            if is_refused and self._retries.failures >= len(self._session.channel.addresses):
                 raise error
         await super()._recover(error, call)
         self._response = None
