@@ -15,6 +15,7 @@ from itertools import product
 import grpc
 import jwt
 import pytest
+import uvloop
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
@@ -174,7 +175,6 @@ async def connect_by_dialer(url, ca, name):
 @pytest.mark.long
 @pytest.mark.parametrize("fault", ["unknown authority", "not elsewhere", "expired"])
 def test_our_own_clients_count_if_they_refuse_the_certificate(tmp_path, monkeypatch, fault):
-    uvloop = pytest.importorskip("uvloop")
     monkeypatch.chdir(tmp_path)  # the path of a socket must be short
     ours, other = Authority(tmp_path / "ca"), Authority(tmp_path / "other", "other")
     own = ours.issue("member", begins=-2 * DAY, ends=-DAY) if fault == "expired" else ours.issue("member")
