@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 from kvorum.api.v2.key_request import expiration_of, parse_key_request, store_path
 from kvorum.base import limits
 from kvorum.net.http1 import forms
-from kvorum.net.http1.forms import media_type
 from kvorum.net.http1.types import HttpRequest
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.request import V2Request
@@ -181,20 +180,17 @@ def test_the_first_failed_check_in_etcds_order_determines_the_error() -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "fault"),
-    [
-        (";", "mime: no media type"),
-        ("a b", "mime: expected slash after first token"),
-        ("a/", "mime: expected token after slash"),
-        ("a/b c", "mime: unexpected content after media subtype"),
-        ("a/b; c", "mime: invalid media parameter"),
-        ('a/b; c="d', "mime: invalid media parameter"),
-        ("a/b; c=1; c=2", "mime: duplicate parameter name"),
-    ],
+    "kind", [FORM.upper(), f"{FORM} ; charset=UTF-8", f"{FORM};", f'{FORM}; a="b', FORM + "; a=b" * 300]
 )
-def test_a_broken_content_type_is_refused_as_go_does(kind: str, fault: str) -> None:
-    assert media_type(kind)[1] == fault
-    assert refusal("PUT", kind=kind) == (210, fault)
+def test_a_form_is_read_whatever_the_parameters_of_its_type_are(kind: str) -> None:
+    assert refusal("PUT", body=b"ttl=x", kind=kind) == refusal("PUT", "ttl=x")
+
+
+@pytest.mark.parametrize(
+    "kind", [";", "a b", "a/", "a/b c", f"{FORM} charset=utf-8", f"{FORM}, {FORM}", f"{FORM}\xa0"]
+)
+def test_a_malformed_content_type_is_refused_and_not_taken_for_text(kind: str) -> None:
+    assert refusal("PUT", kind=kind) == (210, "mime: invalid media type")
     assert parsed("GET", kind=kind).path == "/1/a"
 
 

@@ -2,8 +2,8 @@
 
 The v2 API takes each parameter from the query, or from the body of a PUT or POST. If a name occurs more than
 once, the first value in the body counts. etcd puts Go's error texts into its responses, so they are
-reproduced here. Source: Go 1.19 ``net/http`` ``Request.ParseForm``, ``net/url`` ``ParseQuery``, ``mime``
-``ParseMediaType``.
+reproduced here, except for those of a malformed Content-Type. Source: Go 1.19 ``net/http``
+``Request.ParseForm``, ``net/url`` ``ParseQuery``.
 """
 
 import re
@@ -29,14 +29,12 @@ not final, so that tests can change it in compiled code."""
 _PERCENT_AS_EQUALS: Final = bytes.maketrans(b"%", b"=")
 _SEMICOLON: Final = ord(";")
 """A number is found in bytes faster than a byte string."""
-_TOKEN: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
-_TYPE_CHARACTERS: Final = 1024
-"""Longest Content-Type. Parsing takes quadratic time: a second for 128 KiB."""
-_SPACE: Final = " \t\n\r\v\f\x85\xa0"
+_WORD: Final = r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+"
+_MEDIA_TYPE: Final = re.compile(rf"[ \t]*{_WORD}(/{_WORD})?[ \t]*(;|\Z)")
 
 
 class FormError(ValueError):
-    """The form can't be parsed. The text is Go's."""
+    """The form can't be parsed. Clients get the text."""
 
 
 def read_form(request: "HttpRequest") -> Form:
@@ -48,11 +46,9 @@ def read_form(request: "HttpRequest") -> Form:
     pairs: list[tuple[str, str]] = []
     fault = ""
     if request.method in _WITH_FORM:
-        kind = request.header("content-type") or ""
-        if kind != FORM_TYPE:
-            kind, fault = media_type(kind) if kind else ("", "")
-        if kind == FORM_TYPE:
-            fault = fault or _parse_pairs(request.body, pairs)
+        kind = request.header("content-type")
+        if kind == FORM_TYPE or (kind and media_type(kind) == FORM_TYPE):
+            fault = _parse_pairs(request.body, pairs)
     if request.query_string:
         query_fault = _parse_pairs(request.query_string.encode("utf-8", "surrogateescape"), pairs)
         fault = fault or query_fault
@@ -122,59 +118,17 @@ def _unescape_piece(raw: bytes, at: int, end: int) -> bytes:
     return decoded
 
 
-def media_type(header: str) -> tuple[str, str]:
-    """Return the media type of a Content-Type in lower case, and an error text or "".
+def media_type(header: str) -> str:
+    """Return the media type of a Content-Type in lower case. Its parameters are ignored.
 
-    If only the parameters are invalid, both are returned. Source: Go ``mime.ParseMediaType``.
+    Raises:
+        FormError: the type is malformed. ``email`` would take it for ``text/plain``, and a request whose form
+            is ignored for that reason would store an empty value.
     """
-    if len(header) > _TYPE_CHARACTERS:
-        return "", "mime: invalid media parameter"
-    base, semicolon, parameters = header.partition(";")
-    kind = base.strip(_SPACE).lower()
-    fault = _fault_of_type(kind)
-    if fault:
-        return "", fault
-    rest = semicolon + parameters
-    seen: dict[str, str] = {}
-    while rest := rest.lstrip(_SPACE):
-        name, value, after = _parameter(rest)
-        if not name:
-            return (kind, "") if rest.strip(_SPACE) == ";" else (kind, "mime: invalid media parameter")
-        if seen.setdefault(name, value) != value:
-            return "", "mime: duplicate parameter name"
-        rest = after
-    return kind, ""
+    from email.message import Message  # imported late, because most clients send exactly FORM_TYPE
 
-
-def _fault_of_type(kind: str) -> str:
-    major = _TOKEN.match(kind)
-    if major is None:
-        return "mime: no media type"
-    rest = kind[major.end() :]
-    if not rest:
-        return ""
-    if rest[0] != "/":
-        return "mime: expected slash after first token"
-    minor = _TOKEN.match(rest, 1)
-    if minor is None:
-        return "mime: expected token after slash"
-    return "mime: unexpected content after media subtype" if minor.end() < len(rest) else ""
-
-
-def _parameter(text: str) -> tuple[str, str, str]:
-    """Parse ``; name=value``. Returns name, value and the remaining text. The name is "" if it is invalid."""
-    none = ("", "", text)
-    name = _TOKEN.match(text[1:].lstrip(_SPACE)) if text[0] == ";" else None
-    if name is None:
-        return none
-    rest = name.string[name.end() :].lstrip(_SPACE)
-    if rest[:1] != "=":
-        return none
-    rest = rest[1:].lstrip(_SPACE)
-    if rest[:1] != '"':
-        value = _TOKEN.match(rest)
-        return none if value is None else (name[0].lower(), value[0], rest[value.end() :])
-    quoted = re.match(r'"((?:[^"\\\r\n]|\\[^\r\n])*)"', rest)
-    if quoted is None:
-        return none
-    return name[0].lower(), re.sub(r"\\(.)", r"\1", quoted[1]), rest[quoted.end() :]
+    if not _MEDIA_TYPE.match(header):
+        raise FormError("mime: invalid media type")
+    message = Message()
+    message["content-type"] = header
+    return message.get_content_type()

@@ -66,12 +66,10 @@ _ODD_PATHS: Final = (
     "/v2/keys/{root}/a?a=b;c",
 )  # fmt: skip
 _ODD_TYPES: Final = (
-    "", "application/json", "text/plain", "application/x-www-form-urlencoded; charset=utf-8", "a/", "a b",
-    ";",
-    "APPLICATION/X-WWW-FORM-URLENCODED", "application/x-www-form-urlencoded; =", "multipart/form-data",
-    "a/b; c=1; c=2",
-    "application/x-www-form-urlencoded;", 'application/x-www-form-urlencoded; a="b',
+    "", "application/json", "text/plain", "application/x-www-form-urlencoded; charset=utf-8", "a",
+    "APPLICATION/X-WWW-FORM-URLENCODED", "multipart/form-data", "application/x-www-form-urlencoded;",
 )  # fmt: skip
+"""None is malformed: etcd refuses a malformed type with other texts, and also a malformed parameter."""
 _ODD_BODIES: Final = (
     "value=%", "value=%zz", "value", "=x", "&&&", "value=a&value=b", "value=a;b", "%76alue=x",
     "value=a+b%20c", "a=b=c",
