@@ -24,13 +24,14 @@ def all_of(constraints: x509.NameConstraints) -> list[x509.GeneralName]:
 def check_form(constraints: x509.NameConstraints) -> None:
     """Raise ValueError if a constraint is malformed."""
     for one in all_of(constraints):
-        if isinstance(one.value, str) and (
-            one.value == "."
-            or not _DOMAIN.fullmatch(one.value.removeprefix("."))
-            or (isinstance(one, x509.UniformResourceIdentifier) and _is_address(one.value))
-            or (isinstance(one, x509.RFC822Name) and "@" in one.value and not _MAILBOX.fullmatch(one.value))
-        ):
-            raise ValueError(f"failed to parse constraint {one.value!r}")
+        text = one.value
+        if not isinstance(text, str):
+            continue
+        is_domain = text != "." and _DOMAIN.fullmatch(text.removeprefix(".")) is not None
+        is_uri_with_address = isinstance(one, x509.UniformResourceIdentifier) and _is_address(text)
+        is_bad_mailbox = isinstance(one, x509.RFC822Name) and "@" in text and not _MAILBOX.fullmatch(text)
+        if not is_domain or is_uri_with_address or is_bad_mailbox:
+            raise ValueError(f"failed to parse constraint {text!r}")
 
 
 def host_of(uri: str) -> str:
