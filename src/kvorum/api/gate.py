@@ -1,8 +1,7 @@
-"""Access rules for every method and route of all APIs, and the checks of the v3 API's users.
+"""Access rules for every gRPC method, and the checks of the v3 API's users.
 
-``RPC_RULES`` and ``ROUTE_RULES`` name every gRPC method and every HTTP route. A method without a rule cannot
-be registered, and a test compares the rules with the routes of all ports. While authentication is off, the
-checks cost one look at ``users.enabled``.
+A method without a rule in ``RPC_RULES`` cannot be registered. HTTP routes check access in their handlers.
+While authentication is off, the checks cost one look at ``users.enabled``.
 
 As in etcd, the v2 and the v3 API have separate users. This module checks those of v3. A call identifies its
 user by a token or by the certificate of its connection. Rules that need no key are checked before the handler
@@ -51,15 +50,6 @@ STREAM_KEYS: Final = "stream keys"
 """As KEYS, but the stream is accepted and the handler refuses single requests."""
 ROOT: Final = "root"
 """A user with the role root."""
-V2_KEYS: Final = "v2 keys"
-"""A user of the v2 API, or a guest, with a role for the path. ``V2Access`` says when v3's root is needed."""
-V2_ROOT: Final = "v2 root"
-"""The root user of the v2 API for changes. Listing members and reading whether users are enabled is free."""
-PEERS: Final = "peers"
-"""Other members: any client that may connect to the peer port (``--peer-client-cert-auth``)."""
-
-GRPC: Final = "grpc"
-"""The JSON gateway and the console: the rules of the gRPC methods that they call apply."""
 
 _CLUSTER: Final = "/etcdserverpb.Cluster/"
 _LEASE: Final = "/etcdserverpb.Lease/"
@@ -157,47 +147,6 @@ DATA_METHODS: Final = (
 _LOGINS: Final = (_AUTH + "Authenticate", _AUTH + "AuthStatus")
 _REPORTS: Final = (_CLUSTER + "MemberList", _MAINTENANCE + "Status", OWN_SERVICES + "Checkup/Vitals", SCRUB)
 """The methods that show the state of a member, and reveal no data."""
-
-ROUTE_RULES: Final[dict[str, str]] = {
-    "/v2/keys": V2_KEYS,
-    "/v2/keys/": V2_KEYS,
-    "/v2/auth/users": V2_ROOT,
-    "/v2/auth/users/": V2_ROOT,
-    "/v2/auth/roles": V2_ROOT,
-    "/v2/auth/roles/": V2_ROOT,
-    "/v2/auth/enable": V2_ROOT,
-    "/v2/members": V2_ROOT,
-    "/v2/members/": V2_ROOT,
-    "/v2/machines": OPEN,
-    "/v2/stats/store": OPEN,
-    "/v2/stats/self": OPEN,
-    "/v2/stats/leader": OPEN,
-    "/new": OPEN,
-    "/": OPEN,  # /new and / are the discovery service, if it is enabled. A client needs only a token.
-    "/v3/": GRPC,
-    "/console": OPEN,
-    "/console/": GRPC,
-    "/openapi.json": OPEN,
-    "/version": OPEN,
-    "/metrics": OPEN,
-    "/debug/vars": OPEN,
-    "/debug/pprof/": OPEN,  # only with --enable-pprof
-    "/health": OPEN,
-    "/livez": OPEN,
-    "/readyz": OPEN,
-    "/self-repair": OPEN,
-    "/stopz": OPEN,
-    "/livez/": OPEN,
-    "/readyz/": OPEN,
-    "/members": PEERS,
-    "/members/": PEERS,
-    "/leases": PEERS,
-    "/leases/": PEERS,
-    "/downgrade/enabled": PEERS,
-    "/raft": PEERS,
-    "/raft/": PEERS,
-}
-"""By path. A path that ends with a slash also covers the paths below it that have no rule of their own."""
 
 _WATCH_REASONS: Final = (errors.ERR_INVALID_AUTH_TOKEN, errors.ERR_AUTH_OLD_REVISION, errors.ERR_USER_EMPTY)
 

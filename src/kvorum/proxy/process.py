@@ -17,25 +17,21 @@ _SIGNALS: Final = {signal.SIGTERM: "terminated", signal.SIGINT: "interrupt"}
 """The signals with Go's names."""
 
 
-def serve(
-    serving: Callable[[], Coroutine[Any, Any, int]], log: Logger, *, fast_loop: bool = True
-) -> NoReturn:
+def serve(serving: Callable[[], Coroutine[Any, Any, int]], log: Logger) -> NoReturn:
     """Run ``serving`` until it returns an exit code or a signal cancels it, and end the process.
 
     Args:
         serving: The proxy. It cleans up when it is cancelled.
         log: Logs the signal.
-        fast_loop: Whether to use uvloop if it is available.
     """
     kept_files.keep(log.warn)
     factory: Callable[[], asyncio.AbstractEventLoop] | None = None
-    if fast_loop:
-        try:
-            import uvloop
+    try:
+        import uvloop
 
-            factory = uvloop.new_event_loop
-        except ImportError:  # not available on this platform: use asyncio's own, slower loop
-            pass
+        factory = uvloop.new_event_loop
+    except ImportError:  # not available on this platform: use asyncio's own, slower loop
+        pass
     with asyncio.Runner(loop_factory=factory) as runner:
         code, received = runner.run(_serve(serving, log))
         end_process(code, received)

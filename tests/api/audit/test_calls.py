@@ -16,6 +16,7 @@ from kvorum.api import gate
 from kvorum.api.audit import routes, subjects
 from kvorum.client import Client
 from kvorum.proto import rpc_pb2 as pb
+from tests.state.auth.route_rules import GRPC, PEERS, ROUTE_RULES
 from tests.state.auth.test_gate import LEASE, REQUESTS
 from tests.state.auth.users import Users
 from tests.support import client as raw
@@ -37,10 +38,10 @@ def test_no_method_or_route_is_forgotten():
     assert {subjects.call_name(path) for path in methods if gate.RPC_RULES[path] == gate.ROOT} <= {
         *subjects.RECORDED
     }
-    guarded = {path.rstrip("/") for path, rule in gate.ROUTE_RULES.items() if rule.startswith("v2")}
+    guarded = {path.rstrip("/") for path, rule in ROUTE_RULES.items() if rule.startswith("v2")}
     assert set(routes.ROUTES) == guarded | {"", "/new", "/members/promote"}
-    others = {rule for rule in gate.ROUTE_RULES.values() if not rule.startswith("v2")}
-    assert others == {gate.OPEN, gate.GRPC, gate.PEERS}
+    others = {rule for rule in ROUTE_RULES.values() if not rule.startswith("v2")}
+    assert others == {gate.OPEN, GRPC, PEERS}
 
 
 class Trail:

@@ -24,6 +24,18 @@ REQUEST: Final = [
     ("te", "trailers"),
     ("content-type", "application/grpc"),
 ]
+FRAME_NAMES: Final = (
+    "DATA",
+    "HEADERS",
+    "PRIORITY",
+    "RST_STREAM",
+    "SETTINGS",
+    "PUSH_PROMISE",
+    "PING",
+    "GOAWAY",
+    "WINDOW_UPDATE",
+    "CONTINUATION",
+)
 END_STREAM: Final = frames.END_STREAM
 END_HEADERS: Final = frames.END_HEADERS
 
@@ -46,7 +58,7 @@ class Frame:
     @property
     def text(self) -> str:
         """The frame in one line, for readable expectations."""
-        name = frames.FRAME_NAMES[self.kind]
+        name = FRAME_NAMES[self.kind]
         if self.kind in (frames.RST_STREAM, frames.GOAWAY):
             return f"{name} {self.stream_id} {self.code}"
         return f"{name} {self.stream_id}"

@@ -8,21 +8,11 @@ import pytest
 from google.protobuf.message import Message
 
 from kvorum import errors
-from kvorum.api.gate import (
-    INNER_KEYS,
-    KEYS,
-    OPEN,
-    ROOT,
-    ROUTE_RULES,
-    RPC_RULES,
-    STREAM_KEYS,
-    USER,
-    V2_KEYS,
-    V2_ROOT,
-)
+from kvorum.api.gate import INNER_KEYS, KEYS, OPEN, ROOT, RPC_RULES, STREAM_KEYS, USER
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
 from kvorum.proto import v3lock_pb2 as lock
+from tests.state.auth.route_rules import ROUTE_RULES, V2_KEYS, V2_ROOT
 from tests.state.auth.users import Users, http_ask
 from tests.support.inside import Inside, running_inside
 from tests.support.waiting import NEVER_SECONDS
