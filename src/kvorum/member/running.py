@@ -19,9 +19,8 @@ from kvorum.api.http.version_and_metrics import install_metrics, install_version
 from kvorum.api.json.handlers import JsonGateway
 from kvorum.api.load.failed_work import FailedWorkReporter
 from kvorum.api.load.service import LoadService
-from kvorum.api.v3.inspect import InspectService
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.timing import TimingService
+from kvorum.api.v3.own_services import InspectService, TimingService
 from kvorum.base import limits
 from kvorum.base.duration import Duration
 from kvorum.cluster.request_ids import RequestIdGenerator

@@ -135,7 +135,7 @@ def test_a_slow_stream_frees_its_events_when_its_client_disconnects(inside: Insi
     http = inside.member._ports.http
 
     def stalled_polls() -> list[object]:
-        requests = [one._current for one in http.connections if isinstance(one, HttpConnection)]
+        requests = [one.current for one in http.connections if isinstance(one, HttpConnection)]
         return [cast("MethodType", one.on_writable).__self__ for one in requests if one and one.on_writable]
 
     with asked(inside, b"GET /v2/keys/unread?wait=true&stream=true" + HOST + b"\r\n"):
@@ -161,7 +161,7 @@ def test_a_long_poll_keeps_no_request_body(inside: Inside) -> None:
     with asked(inside, WAIT + b"Content-Length: %d\r\n\r\n" % len(body) + body):
         for connection in inside.call(lambda: list(inside.member._ports.http.connections)):
             assert isinstance(connection, HttpConnection)
-            assert connection._current is None or not connection._current.body
+            assert connection.current is None or not connection.current.body
 
 
 def test_an_event_for_many_long_polls_is_written_in_several_turns(
@@ -264,7 +264,7 @@ def test_many_clients_that_continue_to_read_a_long_value_take_turns(
             each.extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
         for client, path in zip(clients, paths, strict=True):
             client.sendall(f"GET /v2/keys/{path}{query}".encode() + HOST + b"\r\n")
-        wait_until(lambda: all(each._write_paused for each in waiting), "full buffers")
+        wait_until(lambda: all(each._output.is_paused for each in waiting), "full buffers")
 
         def resume() -> None:
             for each in waiting:
@@ -272,7 +272,7 @@ def test_many_clients_that_continue_to_read_a_long_value_take_turns(
 
         with watched_turns(inside) as turns:
             inside.call(resume)
-            wait_until(lambda: not any(each._current for each in waiting), "the rest of the answers")
+            wait_until(lambda: not any(each.current for each in waiting), "the rest of the answers")
     turns.check(size=12 * MB)
 
 

@@ -485,7 +485,7 @@ def test_a_shutdown_does_not_reset_a_connection_with_unread_requests(
     """A reset would discard answers that the client has not received yet."""
     monkeypatch.setattr("kvorum.net.grpc.protocol.RECEIVE_PIECE_BYTES", 4096)
     one_step_a_turn(monkeypatch, "input")
-    monkeypatch.setattr("kvorum.net.grpc.protocol.GOAWAY_SECONDS", 0.2)
+    monkeypatch.setattr("kvorum.net.grpc.keepalive.GOAWAY_SECONDS", 0.2)
     with Bare(server) as bare:
         server.ask(lambda: scheduler_of(server.loop).input.submit(None, Busy(60).receive_piece))
         ping = frame(frames.PING, 0, 0, bytes(8))

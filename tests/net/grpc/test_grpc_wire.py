@@ -289,7 +289,7 @@ def test_goaway_when_the_server_shuts_down(monkeypatch: pytest.MonkeyPatch) -> N
     h2 would stop after the first one, so this client sends and reads frames itself.
     """
     monkeypatch.setattr(
-        "kvorum.net.grpc.protocol.GOAWAY_SECONDS", 2 * SECONDS
+        "kvorum.net.grpc.keepalive.GOAWAY_SECONDS", 2 * SECONDS
     )  # only the answer to the PING ends the wait
     with running() as server, socket.create_connection(("127.0.0.1", server.port), SECONDS) as bare:
         ping_ack = frames.frame(frames.SETTINGS, frames.ACK, 0)

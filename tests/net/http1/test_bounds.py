@@ -438,7 +438,9 @@ def test_no_answers_are_made_for_a_client_that_does_not_read(server: Serving) ->
         except (TimeoutError, ConnectionResetError, BrokenPipeError):
             pass
         connections = cast("dict[HttpConnection, None]", server.http.connections)
-        buffered = server.thread.call(lambda: max((c._unsent() for c in connections), default=0))
+        buffered = server.thread.call(
+            lambda: max((c._output.buffered_bytes() for c in connections), default=0)
+        )
         assert buffered < 2_000_000
         assert_serves(server)
         server.wait_until(lambda: not server.http.connections)  # in the end it is dropped

@@ -1,4 +1,4 @@
-"""The v3 gRPC API: one module for each service.
+"""The v3 gRPC API: one module for each of etcd's services.
 
 ``interceptors/`` run before every handler, ``kv_checks`` validates requests of the KV service, and
 ``api/gate.py`` checks permissions. Streams, frames and flow control are in ``net``.

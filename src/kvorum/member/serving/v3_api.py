@@ -16,9 +16,8 @@ from kvorum.api.v3.kv import KvService
 from kvorum.api.v3.lease import LeaseService
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.maintenance import MaintenanceService, StatusService
+from kvorum.api.v3.own_services import SpaceService, VersionsService
 from kvorum.api.v3.service import Methods, Responder, Writes
-from kvorum.api.v3.space import SpaceService
-from kvorum.api.v3.versions import VersionsService
 from kvorum.api.v3.watch import WatchService
 from kvorum.base import limits
 from kvorum.cluster.leader_transfer import LeaderTransfer

@@ -33,8 +33,10 @@ from kvorum.net.grpc.connection import (
     status_block,
 )
 from kvorum.net.grpc.http_stream import HttpStream
+from kvorum.net.grpc.keepalive import Keepalive
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
+from kvorum.net.grpc.unhandled import UnhandledInput
 from kvorum.net.http2 import frames
 from kvorum.net.http2.control_frames import BUSY_PING_SECONDS
 from kvorum.net.http2.engine import Engine
@@ -50,9 +52,6 @@ if TYPE_CHECKING:
 RECEIVE_PIECE_BYTES = 8192  # not final: tests change it
 """Bytes of a connection that are handled before another one has its turn: some hundred small requests. A
 piece ends with a whole frame, so that no message is copied for it."""
-GOAWAY_SECONDS = 1.0  # not final: tests change it
-"""How long a graceful close waits for the answer to the PING that follows the first GOAWAY, before the second
-GOAWAY names the last stream."""
 
 _OVERFLOW_BLOCK: Final = status_block(8, "grpc: too many unread answers on this connection", True)
 _FOREIGN_ORIGIN_BLOCK: Final = status_block(
@@ -75,8 +74,6 @@ _QUEUED_BYTES: Final = 2 * 1024 * 1024
 """A connection stops reading ahead when it holds so much, well before its calls would be refused."""
 _CALL_BYTES: Final = limits.CALL_BYTES
 _HANDLER_BYTES: Final = limits.STREAM_HANDLER_BYTES
-_CLOSE_SECONDS: Final = 1.0
-"""How long a client may take to read a GOAWAY before its connection is cut (as in grpc-go)."""
 
 
 @final
@@ -89,10 +86,9 @@ class GrpcProtocol(CallConnection):
 
     __slots__ = (
         "_clock",
-        "_close_at",
         "_engine",
-        "_goaway_at",
         "_is_tls",
+        "_keepalive",
         "_lanes",
         "_last_read",
         "_last_write",
@@ -102,8 +98,6 @@ class GrpcProtocol(CallConnection):
         "_noted",
         "_noted_calls",
         "_noted_unsent",
-        "_ping_at",
-        "_reading",
         "_scheduled",
         "_server",
         "_timer",
@@ -111,7 +105,6 @@ class GrpcProtocol(CallConnection):
         "_to_serve",
         "_transport",
         "_unhandled",
-        "_unhandled_at",
         "_until",
         "_will_serve",
         "has_socket",
@@ -128,10 +121,7 @@ class GrpcProtocol(CallConnection):
         self.open_http: Callable[[], asyncio.Protocol | None] | None = None
         """If set, it returns the protocol for a request that is not gRPC, or None if there are too many."""
         self._transport: asyncio.Transport | None = None
-        self._reading = True
-        self._unhandled = b""
-        """A read that is long or takes long, until all of it is handled."""
-        self._unhandled_at = 0
+        self._unhandled: Final = UnhandledInput()
         self._until = 0.0
         """When the engine has to stop handling the bytes that it has now."""
         self._scheduled = False
@@ -144,9 +134,6 @@ class GrpcProtocol(CallConnection):
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = NO_DEADLINE
         self._next_deadline = NO_DEADLINE
-        self._ping_at = NO_DEADLINE
-        self._goaway_at = NO_DEADLINE
-        self._close_at = NO_DEADLINE
         self.has_socket = False
         """Whether a listener has accepted it. The JSON gateway's connections are inside the process."""
 
@@ -175,17 +162,19 @@ class GrpcProtocol(CallConnection):
         self._engine.shared = self._memory.responses
         # etcd serves such a connection with Go's HTTP server, which does not have gRPC's rule for pings.
         self._engine.pings.is_enforced = self.open_http is None
+        # As in etcd, a TLS port that also serves HTTP leaves keepalive to TCP.
+        interval = options.keepalive_interval if self.open_http is None else 0.0
+        self._keepalive = Keepalive(interval, options.keepalive_timeout)
         self.flush_soon()
-        self._arm(self._alive_at())
+        self._arm(self._keepalive.next_deadline(now))
         if not self._server.opened(self):
             self.drain()
 
     def data_received(self, data: bytes) -> None:
         """Handle the client's bytes, then send the answers. A long read is handled in pieces."""
         self._last_read = now = self._clock()
-        if self._unhandled:
-            self._unhandled = self._unhandled[self._unhandled_at :] + data
-            self._unhandled_at = 0
+        if self._unhandled.data:
+            self._unhandled.extend(data)
             return
         self.flush_pending = True
         self._until = self._lanes.requests.end()
@@ -199,15 +188,19 @@ class GrpcProtocol(CallConnection):
                 if self._to_serve:  # now, so that the responses are part of the write below
                     self._lanes.requests.submit(self, self._serve_next)
         if at < len(data):
-            self._unhandled, self._unhandled_at = data, at
-            self._submit()
-            if self._unhandled:
-                self._server.read_ahead.add(self._loop, self, self._read_ahead)
+            self._keep_rest(data, at)
         is_postponed = self._engine.can_postpone_output
         if is_postponed:
             self._arm(now + BUSY_PING_SECONDS)
         self._flush(is_postponed)  # which stops reading while bytes are unhandled
         self._note_unfinished()
+
+    def _keep_rest(self, data: bytes, at: int) -> None:
+        """Handle the rest of a read in pieces, and read ahead in it if it waits for too long."""
+        self._unhandled.keep(data, at)
+        self._submit()
+        if self._unhandled.data:
+            self._server.read_ahead.add(self._loop, self, self._read_ahead)
 
     def _has_time(self) -> bool:
         return self._clock() < self._until and not self._engine.must_flush
@@ -229,7 +222,7 @@ class GrpcProtocol(CallConnection):
 
     def _can_handle(self) -> bool:
         """Return whether there are bytes to handle now. Without flushes, refusals would take megabytes."""
-        return bool(self._unhandled) and not self._engine.must_flush
+        return bool(self._unhandled.data) and not self._engine.must_flush
 
     def _can_resume(self) -> bool:
         """Return whether requests have waited for the client to read, and it has."""
@@ -244,8 +237,8 @@ class GrpcProtocol(CallConnection):
             finally:
                 self.is_reading_ahead = False
             self._note_calls()
-            return bool(self._unhandled)
-        if self._unhandled:
+            return bool(self._unhandled.data)
+        if self._unhandled.data:
             self._server.read_ahead.add(self._loop, self, self._read_ahead)
         return False
 
@@ -259,14 +252,12 @@ class GrpcProtocol(CallConnection):
         self.flush_soon()
         now = self._clock()
         self._until = until
-        data, at = self._unhandled, self._unhandled_at
         try:
-            self._unhandled_at = self._engine.receive(data, now, may_continue, at, RECEIVE_PIECE_BYTES)
+            is_done = self._unhandled.handle_piece(self._engine, now, may_continue, RECEIVE_PIECE_BYTES)
         except Exception:
             self.abort()
             raise
-        if self._unhandled_at == len(data):
-            self._unhandled = b""
+        if is_done:
             self._server.read_ahead.remove(self)
         self._note_unfinished()
 
@@ -276,7 +267,7 @@ class GrpcProtocol(CallConnection):
         held = (
             self.held
             + engine.header_bytes
-            + len(self._unhandled)
+            + len(self._unhandled.data)
             + len(engine.buffer)
             + (0 if engine.block is None else len(engine.block))
         )
@@ -307,7 +298,7 @@ class GrpcProtocol(CallConnection):
             self._timer.cancel()
             self._timer = None
         self._transport = None
-        self._unhandled = b""
+        self._unhandled.clear()
         self._server.read_ahead.remove(self)
         self._memory.grpc_requests.forget(self)
         self._memory.responses.forget(self)
@@ -469,10 +460,10 @@ class GrpcProtocol(CallConnection):
             self._resume_waiting()
         if engine.loading and engine.next_to_load() is not None:
             self._lanes.long.later(self, self._load)
-        if self._unhandled and not engine.must_flush:
+        if self._unhandled.data and not engine.must_flush:
             self._submit()
-        if engine.paused or self._unhandled or not self._reading:
-            self._pause_or_resume_reading(transport)
+        if engine.paused or self._unhandled.data or not self._unhandled.is_reading:
+            self._unhandled.pause_or_resume_reading(transport, engine.stop_reading)
         if engine.out and not engine.paused and not (is_postponed and engine.can_postpone_output):
             self.flush_soon()
         if self.held + engine.header_bytes != self._noted:
@@ -522,23 +513,12 @@ class GrpcProtocol(CallConnection):
     def _has_room(self, call: StreamCall) -> bool:
         return self._engine.unsent_of(call) < limits.STREAM_SEND_BUFFER_BYTES
 
-    def _pause_or_resume_reading(self, transport: asyncio.Transport) -> None:
-        """Stop reading while bytes are unhandled, or the client doesn't read its answers."""
-        stop = self._engine.stop_reading or bool(self._unhandled)
-        if stop == self._reading and not transport.is_closing():
-            self._reading = not stop
-            if stop:
-                transport.pause_reading()
-            else:
-                transport.resume_reading()
-
     # -- ending --------------------------------------------------------------------------------------------
 
     def drain(self) -> None:
         """Ask the client to use another connection, and close this one when its calls have ended."""
         self._engine.goaway_begin()
-        self._goaway_at = self._clock() + GOAWAY_SECONDS
-        self._arm(self._goaway_at)
+        self._arm(self._keepalive.begin_goaway(self._clock()))
         self.flush_soon()
 
     def abort(self) -> None:
@@ -590,19 +570,18 @@ class GrpcProtocol(CallConnection):
 
     def _close_when_done(self, transport: asyncio.Transport) -> None:
         """Close the connection after GOAWAY, when no calls or bytes are left."""
-        if self._close_at < NO_DEADLINE:
+        if self._keepalive.is_closing():
             return
         if not self._engine.terminated and (not self._engine.drained or self._engine.out):
             return
-        if self._engine.terminated or not self._reading:
+        if self._engine.terminated or not self._unhandled.is_reading:
             # Only the sending side is closed yet: unread bytes would turn a full close into a TCP reset,
             # and the client might never read the GOAWAY and the last answers.
             self._engine.lost()  # it ignores these bytes
             end_sending(transport)
         else:
             transport.close()
-        self._close_at = self._clock() + _CLOSE_SECONDS
-        self._arm(self._close_at)
+        self._arm(self._keepalive.begin_close(self._clock()))
 
     # -- time ----------------------------------------------------------------------------------------------
 
@@ -619,17 +598,16 @@ class GrpcProtocol(CallConnection):
         self._timer = None
         self._timer_at = NO_DEADLINE
         now = self._clock()
-        if now >= self._close_at or not self._alive(now):
-            if now < self._close_at:
-                count_closed("keepalive")
+        keepalive = self._keepalive
+        if keepalive.must_cut(now) or not self._check_client(now):
             self.abort()
             return
-        if now >= self._goaway_at:
-            self._goaway_at = NO_DEADLINE
+        if keepalive.take_goaway(now):
             self._engine.goaway_final()
         if now >= self._next_deadline:
             self._lanes.requests.submit(self, self._end_late_calls)
-        when = min(self._close_at, self._goaway_at, self._next_deadline, self._alive_at())
+        last_read = self._last_read if self._engine.seen_settings else now
+        when = min(self._next_deadline, keepalive.next_deadline(last_read))
         self._arm(max(when, now + _TIMER_GRAIN_SECONDS))
         self.flush_soon()
 
@@ -662,36 +640,18 @@ class GrpcProtocol(CallConnection):
                 following = deadline
         self._next_deadline = following
 
-    def _sends_pings(self) -> bool:
-        """Return whether keepalive is on. As in etcd, a TLS port that also serves HTTP leaves it to TCP."""
-        options = self._server.options
-        return options.keepalive_interval > 0 and options.keepalive_timeout > 0 and self.open_http is None
-
-    def _alive(self, now: float) -> bool:
+    def _check_client(self, now: float) -> bool:
         """Return whether the client is still alive, and send a keepalive ping if one is due."""
-        options = self._server.options
-        if not self._engine.seen_settings or not self._sends_pings():
+        if not self._engine.seen_settings or not self._keepalive.sends_pings:
             return True
-        if self._unhandled and not self._engine.stop_reading:  # its answer may be behind these bytes
+        if self._unhandled.data and not self._engine.stop_reading:  # its answer may be behind these bytes
             self._last_read = now
-        if self._last_read >= self._ping_at or self._ping_at == NO_DEADLINE:
-            self._ping_at = NO_DEADLINE
-            if now >= self._last_read + options.keepalive_interval:
-                self._ping_at = now
-                self._engine.keepalive_ping()
-            return True
-        return now < self._ping_at + options.keepalive_timeout
-
-    def _alive_at(self) -> float:
-        """Return when ``_alive`` has to be called again."""
-        options = self._server.options
-        if not self._sends_pings():
-            return NO_DEADLINE
-        if not self._engine.seen_settings:
-            return self._clock() + options.keepalive_interval
-        if self._ping_at < NO_DEADLINE:
-            return self._ping_at + options.keepalive_timeout
-        return self._last_read + options.keepalive_interval
+        if self._keepalive.is_dead(now, self._last_read):
+            count_closed("keepalive")
+            return False
+        if self._keepalive.take_ping(now, self._last_read):
+            self._engine.keepalive_ping()
+        return True
 
 
 def _address(name: Any) -> str:

@@ -1,9 +1,9 @@
 """One HTTP/1.1 connection: it reads requests and writes the answers in order.
 
 * Reading: ``parser.py`` takes bytes. A complete request joins ``_queue``.
-* Answering: ``_dispatch`` takes the next request from the queue, if no other is being answered (``_current``)
-  and the client reads.
-* Writing: answers collect in ``_out``, which is written once at the end of a turn of the event loop.
+* Answering: the next request leaves the queue when no other is being answered (``current.py``) and the client
+  reads.
+* Writing: answers collect in ``output.py``, and are written once at the end of a turn of the event loop.
 
 ``_closing`` means that the last answer was written. Time is the server's coarse clock: ``_deadline`` is set
 when a wait begins, and ``sweep`` enforces it.
@@ -11,21 +11,20 @@ when a wait begins, and ``sweep`` enforces it.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, cast, final
 
 from kvorum.base import limits
 from kvorum.base.urls import format_remote_address
-from kvorum.net.calls import NO_RESPONSE
 from kvorum.net.connection_limit import PLAIN_BYTES, TLS_BYTES
 from kvorum.net.http1 import wire
-from kvorum.net.http1.closing import close_after
+from kvorum.net.http1.current import CurrentRequest, Handling, waits_for_events
+from kvorum.net.http1.output import OutputBuffer
 from kvorum.net.http1.parser import BodyReader, RequestParser
-from kvorum.net.http1.router import Route
-from kvorum.net.http1.types import ExtraInfo, HttpRequest, HttpResponse, error_response
-from kvorum.net.metering import Tally
+from kvorum.net.http1.types import ExtraInfo, HttpRequest, HttpResponse
+from kvorum.net.http1.uncompiled import close_after
 from kvorum.net.sockets import end_sending
 from kvorum.net.vital import ALL_HTTP, LOGIN_HTTP
 from kvorum.runtime import scheduler
@@ -51,34 +50,23 @@ class HttpConnection(asyncio.Protocol):
         "_attached",
         "_closing",
         "_current",
-        "_current_bytes",
         "_deadline",
-        "_dispatching",
         "_eof",
-        "_feeding",
+        "_in_step",
         "_is_used",
         "_lane",
         "_lanes",
         "_loop",
-        "_out",
-        "_out_bytes",
+        "_output",
         "_parser",
         "_queue",
         "_queued_bytes",
         "_reading_paused",
         "_scheduled",
         "_server",
-        "_stall_bytes",
-        "_stall_since",
-        "_started_at",
         "_step_ends_at",
-        "_tally",
-        "_task",
         "_transport",
         "_unread_since",
-        "_unwritten",
-        "_writable",
-        "_write_paused",
     )  # fmt: skip
 
     def __init__(self, server: "HttpServer", loop: asyncio.AbstractEventLoop) -> None:
@@ -89,12 +77,12 @@ class HttpConnection(asyncio.Protocol):
         """The lane of the current request."""
         self._transport: asyncio.Transport | None = None
         self._attached: object = None
-        self._tally: Final = Tally()
         self._active_at = loop.time()
         self._is_used = False
         # Reading.
         self._parser: Final = RequestParser(server, self)
-        self._feeding = False
+        self._in_step = False
+        """Whether requests are being parsed or started. The step ends with a flush."""
         self._step_ends_at = 0.0
         self._reading_paused = False
         self._unread_since = 0.0
@@ -102,24 +90,11 @@ class HttpConnection(asyncio.Protocol):
         # Answering.
         self._queue: Final[deque[HttpRequest]] = deque()
         self._queued_bytes = 0
-        self._current: HttpRequest | None = None
-        self._current_bytes = 0
-        """Memory of the current request while its handler runs as a task, if the request is long."""
-        self._started_at = inf
-        """When the current request began to wait for its answer."""
-        self._task: asyncio.Task[None] | None = None
-        self._dispatching = False
+        self._current: Final = CurrentRequest(server.buffered, server.logger, loop)
         self._scheduled = False
         self._closing = False
         # Writing.
-        self._out: list[bytes] = []
-        self._out_bytes = 0
-        self._unwritten = 0
-        """Memory for the part of the answer that is not written yet."""
-        self._write_paused = False
-        self._writable: asyncio.Future[None] | None = None
-        self._stall_since = inf
-        self._stall_bytes = 0
+        self._output: Final = OutputBuffer(server.unsent, loop)
         self._deadline = inf
 
     # --- what the transport calls -----------------------------------------------------------------------
@@ -127,6 +102,7 @@ class HttpConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the timer for the first request."""
         self._transport = cast("asyncio.Transport", transport)
+        self._output.attach(self._transport, self)
         self._server.opened(self, self._loop)
         self._deadline = self._server.now + self._server.request_seconds
 
@@ -135,10 +111,9 @@ class HttpConnection(asyncio.Protocol):
         count_lost(exc)
         self._closing = True
         self._transport = None
+        self._output.detach()
         self._cancel_pending()
         self._parser.release()
-        if self._writable is not None and not self._writable.done():
-            self._writable.set_result(None)
         self._attached = None
         self._server.closed(self)
 
@@ -148,7 +123,7 @@ class HttpConnection(asyncio.Protocol):
             return  # bytes are dropped until the client closes
         if self._server.sweeper is None:
             self._server.start_sweeping(self._loop)
-        if self._current is None and self._parser.request is None and not self._scheduled:
+        if self._current.request is None and self._parser.request is None and not self._scheduled:
             if data.startswith(self._server.vital):
                 self._lane = self._lanes.vital
             else:
@@ -175,17 +150,18 @@ class HttpConnection(asyncio.Protocol):
         return self._scheduled
 
     def _continue(self) -> bool:
-        self._feeding = True
+        self._in_step = True
         self._active_at = self._loop.time()
         self._step_ends_at = self._active_at + scheduler.STEP_SECONDS
         try:
             self._parser.feed()
+            self._answer_some()
         finally:
-            self._feeding = False
-        self._answer_some()
+            self._in_step = False
+        self._output.flush()
         if self._transport is None:  # another protocol has taken over
             return False
-        if self._parser.request is not None or self._queued_bytes or self._current_bytes:
+        if self._parser.request is not None or self._queued_bytes or self._current.held_bytes:
             self._server.has_unfinished(self)
         elif self._server.unfinished:
             self._server.unfinished.pop(self, None)
@@ -206,32 +182,22 @@ class HttpConnection(asyncio.Protocol):
     def _answers_after_eof(self) -> bool:
         """Return whether answers are left for a client that has closed its side."""
         self._parser.close()
-        current = self._current
-        if self._closing or (current is None and not self._queue):
-            return False
-        if current is not None and _waits_for_events(current):
+        is_idle = self._current.request is None and not self._queue
+        if self._closing or is_idle or self._current.is_long_poll():
             return False
         # TLS has no half-closed connections.
         return self.extra_info("sslcontext") is None
 
     def pause_writing(self) -> None:
         """Stop answering, because the client does not read."""
-        self._write_paused = True
-        self._stall_since = self._server.now
-        self._stall_bytes = self._unsent()
-        self._count_unsent()
+        self._output.pause(self._server.now)
         self._pause_or_resume_reading()
 
     def resume_writing(self) -> None:
         """Continue to answer."""
-        self._write_paused = False
-        self._stall_since = inf
         self._active_at = self._unread_since = self._server.now
-        self._count_unsent()
-        if self._writable is not None and not self._writable.done():
-            self._writable.set_result(None)
-        if self._current is not None and self._current.on_writable is not None:
-            self._call(self._current, self._current.on_writable)
+        self._output.resume()
+        self._current.resume()
         self._dispatch()
         self._pause_or_resume_reading()
 
@@ -240,12 +206,11 @@ class HttpConnection(asyncio.Protocol):
     @property
     def current(self) -> HttpRequest | None:
         """The request that is being answered."""
-        return self._current
+        return self._current.request
 
     def begin_shutdown(self) -> None:
         """Close the connection after the current answer, or now if it is idle or only a long poll waits."""
-        current = self._current
-        if current is None or _waits_for_events(current):
+        if self._current.request is None or self._current.is_long_poll():
             self._cancel_pending()
             self._close()
 
@@ -264,26 +229,25 @@ class HttpConnection(asyncio.Protocol):
 
     def sweep(self, now: float) -> bool:
         """Drop the connection if something has taken too long. Returns whether it needs further sweeps."""
-        if self._write_paused and self._unsent() != self._stall_bytes:
-            self._stall_since, self._stall_bytes = now, self._unsent()
+        stalled_seconds = self._output.check_progress(now)
         is_late = now > self._deadline and not self._scheduled  # else its bytes wait for this server
-        if is_late or now - self._stall_since > self._server.stall_seconds:
+        if is_late or stalled_seconds > self._server.stall_seconds:
             if not self._closing:
                 count_closed("http_timeout")
             self.abort()
         elif self._may_be_gone(now):
             count_closed("half_closed" if self._eof else "unread_input")
             self.abort()
-        return self._current is not None or self._scheduled or self._write_paused or self._deadline != inf
+        is_busy = self._current.request is not None or self._scheduled or self._output.is_paused
+        return is_busy or self._deadline != inf
 
     def quiet_since(self) -> float:
         """Return since when the server has only waited for the client, or infinity."""
-        current = self._current
-        if self._scheduled or (current is not None and _waits_for_events(current)):
+        if self._scheduled or self._current.is_long_poll():
             return inf
-        if self._write_paused:
-            return max(self._active_at, self._stall_since)
-        return self._active_at if current is None else inf
+        if self._output.is_paused:
+            return max(self._active_at, self._output.stalled_since)
+        return self._active_at if self._current.request is None else inf
 
     def is_used(self) -> bool:
         """Return whether the client has sent a request."""
@@ -295,8 +259,7 @@ class HttpConnection(asyncio.Protocol):
 
     def activity(self) -> object:
         """Return whether the current request waits for events."""
-        current = self._current
-        return current is not None and _waits_for_events(current)
+        return self._current.is_long_poll()
 
     def evict(self) -> None:
         """Close the connection to make room."""
@@ -309,8 +272,8 @@ class HttpConnection(asyncio.Protocol):
 
         The body of a long poll may take any time.
         """
-        current = self._current
-        if current is None or current is not self._parser.request or not _waits_for_events(current):
+        current = self._current.request
+        if current is None or current is not self._parser.request or not waits_for_events(current):
             self._deadline = self._server.now + self._server.request_seconds
 
     def stop_request_timer(self) -> None:
@@ -320,13 +283,15 @@ class HttpConnection(asyncio.Protocol):
     def enqueue(self, request: HttpRequest) -> None:
         """Queue a request, which is answered in its turn."""
         self._queue.append(request)
-        self._hold(request.size)
+        self._queued_bytes += request.size
+        self._server.buffered.used += request.size
 
     def count_queued_body(self, size: int) -> None:
         """Count the complete streamed body of the newest request, if that waits behind another one."""
-        if len(self._queue) > 1 or (self._queue and self._current is not None):
+        if len(self._queue) > 1 or (self._queue and self._current.request is not None):
             self._queue[-1].size += size
-            self._hold(size)
+            self._queued_bytes += size
+            self._server.buffered.used += size
 
     @property
     def has_enough_queued(self) -> bool:
@@ -341,14 +306,15 @@ class HttpConnection(asyncio.Protocol):
 
     def send_continue(self) -> bool:
         """Send 100 Continue. Returns False if earlier answers have to be sent first."""
-        if self._queue or self._current is not None:
+        if self._queue or self._current.request is not None:
             return False
-        self._write(wire.CONTINUE)
+        self._output.write(wire.CONTINUE)
         return True
 
     def parser_failed(self, error: BaseException) -> None:
         """Log an internal error and drop the connection."""
-        self._server.logger.error("HTTP/1.1 connection failed", error=error, remote_addr=self._peer())
+        peer = format_remote_address(self.extra_info("peername"))
+        self._server.logger.error("HTTP/1.1 connection failed", error=error, remote_addr=peer)
         self.abort()
 
     # --- what requests call -------------------------------------------------------------------------------
@@ -368,8 +334,8 @@ class HttpConnection(asyncio.Protocol):
             return b""
         if request.expects_continue:
             request.expects_continue = False
-            self._write(wire.CONTINUE)
-            self._flush()
+            self._output.write(wire.CONTINUE)
+            self._output.flush()
         piece = await reader.read(max_bytes)
         self._pause_or_resume_reading()
         return piece
@@ -382,59 +348,59 @@ class HttpConnection(asyncio.Protocol):
             request.pass_response(chain, response.status, size)
         if request.cancelled or self._transport is None:
             return
-        assert request is self._current, "answered twice"
-        self._started_at = inf
+        self._current.note_response(request)
         if request is self._parser.request:
             request.keep_alive = False  # the handler did not read the whole body
         elif self._is_last():
             request.keep_alive = False
         if isinstance(body, bytes):
             head = wire.response_head(request, response, len(body), self._server.date())
-            self._write(head if request.method == "HEAD" else head + body)
+            self._output.write(head if request.method == "HEAD" else head + body)
             self._completed(request)
         else:
             if request.version == "1.0":
                 request.keep_alive = False
-            self._write(wire.response_head(request, response, -1, self._server.date()))
-            self._task = self._loop.create_task(self._pump(request, response))
-            self._loop.call_soon(self._flush)  # after the task's first step, so a short stream is one write
+            self._output.write(wire.response_head(request, response, -1, self._server.date()))
+            self._current.run_stream(self._pump(request, response))
+            # The flush follows the task's first step, so that a short stream is one write.
+            self._loop.call_soon(self._output.flush)
 
     def begin(self, request: HttpRequest, response: HttpResponse) -> None:
         """Send the head of a stream whose pieces follow with `send`. Such a stream needs no task."""
         if request.cancelled or self._transport is None:
             return
-        assert request is self._current, "answered twice"
+        assert request is self._current.request, "answered twice"
         request.waits = True
         if request.chain is not None:
             request.pass_response(request.chain, response.status, 0)
         if request.version == "1.0" or self._is_last():
             request.keep_alive = False
-        self._write(wire.response_head(request, response, -1, self._server.date()))
-        if not self._feeding and not self._dispatching:
-            self._flush()
+        self._output.write(wire.response_head(request, response, -1, self._server.date()))
+        if not self._in_step:
+            self._output.flush()
 
     def send(self, request: HttpRequest, piece: bytes) -> bool:
         """Send a piece of a stream. Returns False if the client should first read what it has."""
         if not request.cancelled and self._transport is not None:
-            assert request is self._current, "the stream has not begun"
+            assert request is self._current.request, "the stream has not begun"
             request.pass_piece(len(piece))
-            self._write(wire.framed(request, piece))
-            self._flush()
-        return not self._write_paused
+            self._output.write(wire.framed(request, piece))
+            self._output.flush()
+        return not self._output.is_paused
 
     def note_unsent(self, request: HttpRequest, size: int) -> None:
         """Note the memory that the handler holds for the next pieces of a stream."""
         if not request.cancelled and self._transport is not None:
-            assert request is self._current, "the stream has not begun"
-            self._set_unwritten(size)
+            assert request is self._current.request, "the stream has not begun"
+            self._output.set_unwritten(size)
 
     def end(self, request: HttpRequest, piece: bytes = b"") -> None:
         """End a stream. An optional last piece is sent in the same write."""
         if not request.cancelled and self._transport is not None:
-            assert request is self._current, "the stream has not begun"
-            self._set_unwritten(0)
+            assert request is self._current.request, "the stream has not begun"
+            self._output.set_unwritten(0)
             request.pass_piece(len(piece))
-            self._write(wire.framed(request, piece, last=True))
+            self._output.write(wire.framed(request, piece, last=True))
             self._completed(request)
 
     def take_over(self, request: HttpRequest, protocol: asyncio.Protocol) -> bool:
@@ -444,9 +410,10 @@ class HttpConnection(asyncio.Protocol):
         """
         transport, self._transport = self._transport, None
         assert transport is not None, "the connection is lost"
-        assert request is self._current, "answered already"
+        assert request is self._current.request, "answered already"
         is_complete = not self._queue and not self._parser.has_more
-        self._current = None
+        unflushed = self._output.detach()
+        self._current.finish()
         self._drop_queue()
         self._release_current()
         self._closing = True
@@ -457,7 +424,7 @@ class HttpConnection(asyncio.Protocol):
             transport.resume_reading()
         transport.set_protocol(protocol)
         protocol.connection_made(transport)
-        transport.write(b"".join(self._out))  # if the client does not read, the new protocol has to wait
+        transport.write(unflushed)  # if the client does not read, the new protocol has to wait
         return is_complete
 
     def attached(self, make: Callable[[ExtraInfo], object]) -> object:
@@ -470,101 +437,65 @@ class HttpConnection(asyncio.Protocol):
 
     def _dispatch(self) -> None:
         """Write the answers, and continue with the queued requests."""
-        if self._dispatching or self._feeding:
+        if self._in_step:
             return
-        self._flush()
+        self._output.flush()
         if (self._queue or self._parser.ahead) and self._is_free() and not self._scheduled:
             self._scheduled = True
             self._lane.submit(self, self._receive_first)
 
     def _answer_some(self) -> None:
         """Answer some queued requests, until one has to wait, or the client does not read."""
-        self._dispatching = True
-        try:
-            for _ in range(_RESPONSES_AT_ONCE):
-                if not self._queue or not self._is_free():
-                    break
-                request = self._queue.popleft()
-                self._hold(-request.size)
-                self._start(request)
-                if self._queue and self.step_is_over:
-                    break
-        finally:
-            self._dispatching = False
-        self._flush()
-
-    def _hold(self, more: int) -> None:
-        """Count the memory of queued requests; a negative number when it is freed."""
-        self._queued_bytes += more
-        self._server.buffered.used += more
+        for _ in range(_RESPONSES_AT_ONCE):
+            if not self._queue or not self._is_free():
+                break
+            request = self._queue.popleft()
+            self._queued_bytes -= request.size
+            self._server.buffered.used -= request.size
+            self._is_used = True
+            if request is self._parser.request and waits_for_events(request):
+                self._deadline = inf
+            result = self._current.start(request, self._server.now)
+            if isinstance(result, HttpResponse):
+                self.respond(request, result)
+            elif isinstance(result, bytes):
+                self._output.write(result)
+                self._completed(request)
+            elif result is not None:
+                self._current.run_handler(self._run(request, result), result, request.size)
+            if self._queue and self.step_is_over:
+                break
 
     def _drop_queue(self) -> None:
         self._queue.clear()
-        self._hold(-self._queued_bytes)
-
-    def _hold_current(self, size: int) -> None:
-        """Count the memory of a long request while its handler waits."""
-        if size > limits.SHORT_REQUEST_BYTES:
-            self._current_bytes = size
-            self._server.buffered.used += size
+        self._server.buffered.used -= self._queued_bytes
+        self._queued_bytes = 0
 
     def _release_current(self) -> None:
         """Stop counting the current request. Does nothing if it is not counted."""
-        if self._current_bytes:
-            self._server.buffered.used -= self._current_bytes
-            self._current_bytes = 0
-            if self._parser.request is None and not self._queued_bytes:
-                self._server.unfinished.pop(self, None)
+        if self._current.release() and self._parser.request is None and not self._queued_bytes:
+            self._server.unfinished.pop(self, None)
 
     def _is_free(self) -> bool:
         """Return whether the next request may be answered."""
-        return self._current is None and not self._write_paused and not self._closing
+        return self._current.request is None and not self._output.is_paused and not self._closing
 
-    def _start(self, request: HttpRequest) -> None:
-        self._is_used = True
-        self._current = request
-        self._started_at = self._server.now
-        if request is self._parser.request and _waits_for_events(request):
-            self._deadline = inf
-        early = request.early_answer
-        if isinstance(early, bytes):
-            self._write(early)
-            self._completed(request)
-        elif early is not None:
-            self.respond(request, early)
-        else:
-            route: Route = request.route
-            result: Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None
-            try:
-                result = None
-                if route.chain is None or request.pass_begin(route.chain, self._tally, self._loop.time()):
-                    result = route.handler(request)
-            except Exception as error:
-                result = self._failed(request, error)
-            if isinstance(result, HttpResponse):
-                self.respond(request, result)
-            elif result is not None:
-                self._hold_current(request.size)
-                self._task = self._loop.create_task(self._run(request, result))
-                self._task.add_done_callback(lambda _: result.close())  # a cancelled task may never begin
-
-    async def _run(self, request: HttpRequest, handling: Coroutine[Any, Any, HttpResponse | None]) -> None:
+    async def _run(self, request: HttpRequest, handling: Handling) -> None:
         try:
             response = await paced(self._lane, self, handling)
         except ConnectionError:
             self.abort()
             return
         except Exception as error:
-            response = self._failed(request, error)
-        if self._task is asyncio.current_task():  # else the next request has begun already
-            self._task = None
+            response = self._current.failed(request, error)
+        if self._current.end_task():
             self._release_current()
         if response is not None:
             self.respond(request, response)
 
     async def _pump(self, request: HttpRequest, response: HttpResponse) -> None:
         if await close_after(response.body, partial(self._send_stream, request, response)):
-            self._task = None
+            self._current.end_task()
             if not request.cancelled:
                 self._completed(request)
 
@@ -576,17 +507,17 @@ class HttpConnection(asyncio.Protocol):
                 if isinstance(stream, deque):
                     await self._send_large(request, stream, as_one_chunk=False)
                 else:
-                    self._set_unwritten(response.held_bytes)
+                    self._output.set_unwritten(response.held_bytes)
                     async for piece in stream:
                         if isinstance(piece, deque):
                             await self._send_large(request, piece, as_one_chunk=True)
                         else:
-                            await self._send_piece(wire.framed(request, piece))
-                    self._set_unwritten(0)
-                self._write(wire.framed(request, b"", last=True))
+                            await self._output.send(wire.framed(request, piece))
+                    self._output.set_unwritten(0)
+                self._output.write(wire.framed(request, b"", last=True))
         except Exception as error:
-            self._failed(request, error)
-            self._flush()
+            self._current.failed(request, error)
+            self._output.flush()
             self.abort()
             return False
         return True
@@ -595,44 +526,19 @@ class HttpConnection(asyncio.Protocol):
         """Remove and send one piece in each turn of the event loop. The rest counts as not sent."""
         if as_one_chunk:
             wire.frame_pieces(request, pieces)
-        self._unwritten = sum(map(len, pieces))
+        rest = sum(map(len, pieces))
         while pieces:
             piece = pieces.popleft()
-            self._unwritten -= len(piece)
-            self._count_unsent()
-            await self._send_piece(piece if as_one_chunk else wire.framed(request, piece))
+            rest -= len(piece)
+            self._output.take_piece(rest)
+            await self._output.send(piece if as_one_chunk else wire.framed(request, piece))
             await asyncio.sleep(0)
-
-    async def _send_piece(self, piece: bytes) -> None:
-        if piece:
-            follows_head = bool(self._out)  # then `respond` has scheduled the flush
-            self._write(piece)
-            if not follows_head:
-                self._flush()
-            await self._until_writable()
-
-    def _call(self, request: HttpRequest, callback: Callable[[], None]) -> None:
-        """Run a handler's callback. An exception is logged and does not affect the connection."""
-        try:
-            callback()
-        except Exception as error:
-            self._failed(request, error)
-
-    def _failed(self, request: HttpRequest, error: Exception) -> HttpResponse:
-        self._server.logger.error(
-            "HTTP handler failed",
-            error=error,
-            method=request.method,
-            path=request.path,
-            remote_addr=self._peer(),
-        )
-        return error_response(500, "Internal Server Error")
 
     def _completed(self, request: HttpRequest) -> None:
         """Close the connection after an answer, or continue with the next request."""
         self._active_at = self._server.now
-        self._current = None
-        if self._current_bytes:
+        self._current.finish()
+        if self._current.held_bytes:
             self._release_current()
         if not request.keep_alive or self._is_last():
             self._close(linger=self._parser.refused or self._parser.request is not None)
@@ -642,8 +548,8 @@ class HttpConnection(asyncio.Protocol):
                 self._deadline = self._server.now + self._server.stall_seconds
             else:
                 self._parser.ask_for_body()
-        if not self._feeding and not self._dispatching:
-            self._flush()
+        if not self._in_step:
+            self._output.flush()
             if self._queue or self._parser.ahead or self._reading_paused:
                 self._dispatch()
                 self._pause_or_resume_reading()
@@ -654,42 +560,14 @@ class HttpConnection(asyncio.Protocol):
 
     def _cancel_pending(self) -> None:
         """Cancel the current handler and drop the queued requests."""
-        current, self._current = self._current, None
         self._drop_queue()
         self._release_current()
-        if current is not None:
-            current.cancelled = True
-            if current.chain is not None and not current.waits:
-                current.pass_end(current.chain.all, 0, "", NO_RESPONSE, 0)
-            current.on_writable = None  # a cycle, which would keep all that the handler has not sent
-            if current.on_cancel is not None:
-                self._call(current, current.on_cancel)
-        task, self._task = self._task, None
-        if task is not None and task is not asyncio.current_task():
-            task.cancel()
+        self._current.cancel()
 
-    # --- writing ------------------------------------------------------------------------------------
-
-    def _write(self, data: bytes) -> None:
-        self._out.append(data)
-        self._out_bytes += len(data)
-        if self._out_bytes > limits.HTTP1_WRITE_BYTES:
-            self._flush()
-
-    def _flush(self) -> None:
-        if self._out:
-            out, self._out, self._out_bytes = self._out, [], 0
-            if self._transport is not None:
-                self._transport.write(b"".join(out) if len(out) > 1 else out[0])
-
-    async def _until_writable(self) -> None:
-        while self._write_paused and self._transport is not None:
-            if self._writable is None or self._writable.done():
-                self._writable = self._loop.create_future()
-            await self._writable
+    # --- the transport ------------------------------------------------------------------------------
 
     def _close(self, *, linger: bool = False) -> None:
-        self._flush()
+        self._output.flush()
         self._closing = True
         transport = self._transport
         if transport is None:
@@ -704,7 +582,9 @@ class HttpConnection(asyncio.Protocol):
 
     def _pause_or_resume_reading(self) -> None:
         """Read from the client only while there is space for its requests."""
-        full = not self._closing and (self._write_paused or self.has_enough_queued or self._parser.is_full)
+        full = not self._closing and (
+            self._output.is_paused or self.has_enough_queued or self._parser.is_full
+        )
         if full == self._reading_paused or self._transport is None or self._transport.is_closing():
             return
         if full:
@@ -721,37 +601,16 @@ class HttpConnection(asyncio.Protocol):
         A client that has gone also closes its side, and only writing to it would show the difference. While a
         connection is not read, its end is not noticed.
         """
-        if self._eof and now - self._started_at > self._server.half_closed_seconds:
+        if self._eof and self._current.waited_seconds(now) > self._server.half_closed_seconds:
             return True
         if (
             not self._reading_paused
-            or self._write_paused
+            or self._output.is_paused
             or now - self._unread_since <= limits.HTTP1_UNREAD_INPUT_SECONDS
         ):
             return False
-        return self._current is not None and _waits_for_events(self._current)
-
-    def _set_unwritten(self, size: int) -> None:
-        """Note the memory that the rest of the answer needs until it is written."""
-        if size != self._unwritten:
-            self._unwritten = size
-            self._count_unsent()
-
-    def _count_unsent(self) -> None:
-        """Count what this client has not read. If all clients have too much, the server drops some."""
-        self._server.unsent.note(self, self._unwritten + (self._unsent() if self._write_paused else 0))
-
-    def _unsent(self) -> int:
-        return 0 if self._transport is None else self._transport.get_write_buffer_size()
-
-    def _peer(self) -> str:
-        return format_remote_address(self.extra_info("peername"))
+        return self._current.is_long_poll()
 
 
 def _size_of_stream(response: HttpResponse) -> int:
     return sum(map(len, response.body)) if isinstance(response.body, deque) else response.held_bytes
-
-
-def _waits_for_events(request: HttpRequest) -> bool:
-    """Return whether the answer to a request may take any time."""
-    return request.waits or (isinstance(request.route, Route) and request.route.long_poll)

@@ -28,8 +28,8 @@ from typing import Final, TypeAlias, final
 from kvorum.base import limits
 from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.router import Handler, Router
-from kvorum.net.http1.served import ServedConnection
 from kvorum.net.http1.types import HttpRequest, HttpResponse
+from kvorum.net.http1.uncompiled import ServedConnection
 from kvorum.net.sockets import wait_or_abort
 from kvorum.net.vital import VITAL_HTTP
 from kvorum.runtime.memory import ConnectionPool, MemoryBudget, Pool

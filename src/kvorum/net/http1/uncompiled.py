@@ -1,5 +1,9 @@
-"""What the HTTP/1.1 server needs from its connections. The protocol has an interpreted base class."""
+"""The parts of the HTTP/1.1 server that mypyc cannot compile.
 
+The protocol has an interpreted base class, and the function awaits inside ``finally``.
+"""
+
+from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 from kvorum.net.connection_limit import QuietConnection
@@ -19,3 +23,12 @@ class ServedConnection(QuietConnection, Protocol):
 
     def sweep(self, now: float) -> bool:
         """Drop the connection if something has taken too long. Returns whether it needs further sweeps."""
+
+
+async def close_after(stream: object, send: Callable[[], Awaitable[bool]]) -> bool:
+    """Return the result of ``send``, and close an asynchronous stream even if the task is cancelled."""
+    try:
+        return await send()
+    finally:
+        if hasattr(stream, "aclose"):
+            await stream.aclose()
