@@ -88,7 +88,7 @@ def test_the_preface_byte_by_byte(server: Serving) -> None:
 def test_an_http1_request_may_begin_like_the_preface(server: Serving, start: bytes) -> None:
     with server.connect() as client:
         client.sendall(start)
-        server.wait_until(lambda: server.listener.statistics().accepted == 1)
+        server.wait_until(lambda: server.listener.accepted == 1)
         client.sendall(b"OST /ok HTTP/1.1\r\n" + HOST + b"Content-Length: 0\r\n\r\n")
         client.shutdown(socket.SHUT_WR)
         answer = read_all(client)
@@ -168,10 +168,10 @@ def test_connections_beyond_the_bound_wait_until_another_closes(monkeypatch) -> 
         monkeypatch.setattr(limits, name, 3600)
     with serving(routes, listener_options={"max_connections": 2}) as server:
         first, second, third = (server.connect() for _ in range(3))
-        server.wait_until(lambda: server.listener.statistics().connections == 2)
+        server.wait_until(lambda: server.listener.connections == 2)
         third.sendall(b"GET /ok HTTP/1.1\r\nConnection: close\r\n" + HOST + b"\r\n")
         for _ in range(20):  # each call is a turn of the loop, in which the listener could accept
-            assert server.thread.call(server.listener.statistics).connections == 2
+            assert server.thread.call(lambda: server.listener.connections) == 2
         third.setblocking(False)
         with pytest.raises(BlockingIOError):
             third.recv(1)
@@ -196,10 +196,10 @@ def test_accepting_pauses_while_descriptors_have_run_out(monkeypatch) -> None:
         try:
             for client in clients:
                 client.connect(("127.0.0.1", server.port))
-            server.wait_until(lambda: server.listener.statistics().accept_failures >= 1)
+            server.wait_until(lambda: server.listener.accept_failures >= 1)
             established.sendall(b"ET /ok HTTP/1.1\r\nConnection: close\r\n" + HOST + b"\r\n")
             assert read_all(established).endswith(b"ok")
-            failures = server.thread.call(server.listener.statistics).accept_failures
+            failures = server.thread.call(lambda: server.listener.accept_failures)
             assert failures < 50
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))

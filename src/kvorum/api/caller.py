@@ -7,11 +7,11 @@ has not proved is never part of an answer.
 from typing import Final, final
 
 from kvorum.api.gate import Gate
-from kvorum.api.http.access_control import AccessController, TransportInfo
+from kvorum.api.http.access_control import AccessController
 from kvorum.net.calls import Caller, CallRecord
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http1.types import HttpRequest
-from kvorum.net.tls.identity import CERTIFICATE_NAME
+from kvorum.net.tls.identity import CERTIFICATE_NAME, TransportInfo
 
 FORWARDED_FOR: Final = "x-forwarded-for"
 """The browser's address, in the calls of the member's console. It counts only on the console's socket."""

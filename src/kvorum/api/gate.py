@@ -18,12 +18,12 @@ from hashlib import sha256
 from typing import Final, final
 
 from kvorum import errors
-from kvorum.api.http.access_control import TransportInfo
 from kvorum.api.permits import Permits
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.tls.identity import TransportInfo
 from kvorum.runtime.timers import Timers
 from kvorum.server.auth import Auth
 from kvorum.server.position import MemberPosition

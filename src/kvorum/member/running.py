@@ -45,7 +45,7 @@ from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.member.start.files import MemberFiles
 from kvorum.member.start.opening import Opening
 from kvorum.member.start.starting_member import StartingMember
-from kvorum.net.grpc.health import NOT_SERVING, SERVING, WHOLE_SERVER, HealthService
+from kvorum.net.grpc.health import NOT_SERVING, SERVING, HealthService
 from kvorum.net.grpc.reflection import ReflectionService
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
@@ -252,7 +252,7 @@ class RunningMember:
         """Serve the status of this member. A feature gate sends clients elsewhere while it defragments."""
 
         def set_status(is_defragmenting: bool) -> None:
-            self._health.set_status(WHOLE_SERVER, NOT_SERVING if is_defragmenting else SERVING)
+            self._health.set_status(NOT_SERVING if is_defragmenting else SERVING)
 
         self._health.install(grpc)
         if self.config.features.is_enabled("StopGRPCServiceOnDefrag"):

@@ -17,10 +17,8 @@ the transport and gets the bytes received so far. With TLS, HTTP/2 also serves t
 import asyncio
 import errno
 import socket
-import ssl
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from typing import Final, Protocol, cast, final
 
 from kvorum.base import limits
@@ -60,29 +58,11 @@ class ProtocolServer(Protocol):
     def connections(self) -> Iterable[QuietConnection]:
         """Its open connections."""
 
-    def protocol(self) -> asyncio.BaseProtocol:
+    def protocol(self) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""
 
     async def shutdown(self, grace_seconds: float) -> None:
         """Finish open requests, then close every connection."""
-
-
-@dataclass(frozen=True)
-class ListenerStatistics:
-    """Counters of a listener."""
-
-    connections: int
-    """Open connections, including silent ones."""
-    silent: int
-    """Connections that have not sent their first bytes."""
-    accepted: int
-    """Connections accepted since the start."""
-    handshakes: int
-    """Connections in their TLS handshake."""
-    refused: int
-    """Connections refused during the TLS handshake."""
-    accept_failures: int
-    """Accepts that failed because descriptors or memory ran out."""
 
 
 @final
@@ -100,7 +80,7 @@ class Listener:
         *,
         http1: ProtocolServer,
         http2: ProtocolServer,
-        tls: ServerTls | ssl.SSLContext | None = None,
+        tls: ServerTls | None = None,
         max_connections: int | None = None,
         bound: ConnectionLimit | None = None,
         for_peers: bool = False,
@@ -137,9 +117,8 @@ class Listener:
         self._logger: Final = logger
         self._handshake_queue: HandshakeQueue | None = None
         if tls is not None:
-            served = ServerTls.of(tls) if isinstance(tls, ssl.SSLContext) else tls
             self._handshake_queue = HandshakeQueue(
-                served,
+                tls,
                 logger,
                 self._first_bytes,
                 on_room=self._watch_sockets,
@@ -170,8 +149,9 @@ class Listener:
         self._is_diverted = False
         self._accept_timer: asyncio.TimerHandle | None = None
         self._warn_at = 0.0
-        self._accepted = 0
-        self._accept_failures = 0
+        self.accepted = 0
+        self.accept_failures = 0
+        """Accepts that failed because descriptors or memory ran out."""
 
     def bind(self, urls: Sequence[Url]) -> list[Url]:
         """Bind every URL and listen. Returns the URLs as bound (port 0 replaced).
@@ -263,18 +243,6 @@ class Listener:
         if self._overflow is not None:
             await self._overflow.shutdown(0)
 
-    def statistics(self) -> ListenerStatistics:
-        """Return the current counters."""
-        handshake_queue = self._handshake_queue
-        return ListenerStatistics(
-            connections=self.connections,
-            silent=len(self._silent),
-            accepted=self._accepted,
-            handshakes=0 if handshake_queue is None else len(handshake_queue.pending),
-            refused=0 if handshake_queue is None else handshake_queue.refused,
-            accept_failures=self._accept_failures,
-        )
-
     @property
     def connections(self) -> int:
         """The number of open connections of every kind."""
@@ -364,7 +332,7 @@ class Listener:
             accepted, _ = one.socket.accept()
         except OSError as error:
             if error.errno in _NO_RESOURCES:
-                self._accept_failures += 1
+                self.accept_failures += 1
                 if self._bound.make_room():
                     return False
                 self._logger.warn("accept failed", error=error, retry_seconds=limits.ACCEPT_PAUSE_SECONDS)
@@ -381,7 +349,7 @@ class Listener:
         handshake_queue = self._handshake_queue if one.secure else None
         accepted.setblocking(False)
         loop = asyncio.get_running_loop()
-        self._accepted += 1
+        self.accepted += 1
         connection = (
             ProtocolDetector(self, loop)
             if handshake_queue is None
@@ -460,7 +428,7 @@ class Listener:
     def open_http(self) -> asyncio.Protocol | None:
         """Return the protocol for a request over HTTP/2, which counts as a connection. None: no room."""
         if self._has_room() or self._bound.make_room():
-            return cast("asyncio.Protocol", self.http1.protocol())
+            return self.http1.protocol()
         self._bound.on_full()
         return None if self._overflow is None else self._overflow.open_http()
 
@@ -551,18 +519,4 @@ class ProtocolDetector(asyncio.Protocol):
         transport.set_protocol(chosen)
         chosen.connection_made(transport)
         if self._buffer:
-            deliver(chosen, self._buffer)
-
-
-def deliver(protocol: asyncio.BaseProtocol, data: bytes) -> None:
-    """Pass bytes to a protocol of either kind, as its transport would."""
-    if not isinstance(protocol, asyncio.BufferedProtocol):
-        cast("asyncio.Protocol", protocol).data_received(data)
-        return
-    view = memoryview(data)
-    while view:
-        buffer = memoryview(protocol.get_buffer(len(view)))
-        size = min(len(buffer), len(view))
-        buffer[:size] = view[:size]
-        protocol.buffer_updated(size)
-        view = view[size:]
+            chosen.data_received(self._buffer)

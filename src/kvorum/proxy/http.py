@@ -6,6 +6,7 @@ finds that its cluster is complete (``--discovery-fallback proxy``). Source of b
 """
 
 import asyncio
+import json
 import random
 import sys
 from pathlib import Path
@@ -18,7 +19,7 @@ from kvorum.config.settings import Config, ConfigError
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
-from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
+from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.listener import Listener
 from kvorum.net.sockets import ListenError
 from kvorum.net.tls.expiry.monitor import ExpiryMonitor
@@ -154,8 +155,7 @@ class HttpProxy:
     def _show(self, _: HttpRequest) -> HttpResponse:
         now = asyncio.get_running_loop().time()
         endpoints = [str(endpoint.url) for endpoint in self._director.available(now)]
-        answer = json_response({"endpoints": endpoints})
-        return HttpResponse(200, bytes_of(answer) + b"\n")
+        return HttpResponse(200, json.dumps({"endpoints": endpoints}, separators=(",", ":")).encode() + b"\n")
 
     async def _refresh_forever(self) -> None:
         loop = asyncio.get_running_loop()
@@ -187,9 +187,3 @@ class HttpProxy:
                 self._peers = peers
         for text in self._director.refresh(self._clients):
             self._log.info("upstream URL invalid", url=text)
-
-
-def bytes_of(response: HttpResponse) -> bytes:
-    """Return the body of a response that is not streamed."""
-    assert isinstance(response.body, bytes)
-    return response.body

@@ -42,7 +42,7 @@ Answer = Callable[[str, bytes], None]
 
 def new_connection() -> CallConnection:
     """Return the connection of a simulated client, which is never congested."""
-    connection = CallConnection(RpcCounters(int), 0, 0)
+    connection = CallConnection(RpcCounters(), 0, 0)
     connection.peer = "sim"
     connection.engine = ConnectionControl(ResponseTemplate(b"", b"", b""), 0.0, 0.0)
     return connection
@@ -143,7 +143,7 @@ class SimulatedApi:
     def __init__(self, node: Node, ids: ObservedIds, log: Logger) -> None:
         self._ids: Final = ids
         gate = Gate(node.auth, node.position, node.cluster, node.lessor, node.timers, log)
-        self._methods: Final = MethodTable(RpcCounters(int))
+        self._methods: Final = MethodTable(RpcCounters())
         self._methods.intercept(Interceptors(Meter(), [RequestChecks(node.position, node.cluster, gate)]))
         api = V3Api(node, gate, self, log)
         api.install_data(limits.MAX_TXN_OPS)

@@ -43,7 +43,7 @@ def everything() -> Metrics:
     """Every metric of the catalogue, bound to a value."""
     metrics = Metrics()
     bind_process(metrics)
-    counters = RpcCounters(lambda: 0)
+    counters = RpcCounters()
     counters.method("/etcdserverpb.KV/Put", "unary").started = 3
     bind_calls(metrics, counters)
     for metric in CATALOGUE.values():
@@ -170,7 +170,7 @@ def test_the_process_is_measured() -> None:
 
 
 def test_calls_show_zeros_from_the_start() -> None:
-    counters = RpcCounters(lambda: 0)
+    counters = RpcCounters()
     counters.method("/etcdserverpb.KV/Put", "unary")
     metrics = Metrics()
     bind_calls(metrics, counters)

@@ -4,7 +4,7 @@ from kvorum.net.grpc.call_counters import CLIENT_VERSION_LABELS, RpcCounters
 
 
 def test_long_and_further_versions_share_a_label() -> None:
-    counters = RpcCounters(lambda: 0)
+    counters = RpcCounters()
     counters.client("x" * 60_000)
     assert list(counters.clients) == ["others"]
     for number in range(100):

@@ -240,7 +240,7 @@ def test_call_counters() -> None:
         assert counters.failed[12] == 1
         assert (counters.received_bytes, counters.sent_bytes) == (5 + 3 + 3, 5 + 3)
         assert counters.connections == 1
-        assert counters.active_streams == 0
+        assert not any(one.engine.streams for one in server.server.connections)
 
 
 def test_shutdown_waits_for_calls() -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import grpc
 import pytest
 
-from kvorum.net.grpc.health import NOT_SERVING, SERVICE_UNKNOWN, SERVING, UNKNOWN, HealthService
+from kvorum.net.grpc.health import NOT_SERVING, SERVICE_UNKNOWN, SERVING, HealthService
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.proto import grpc_health_v1_pb2 as pb
 from tests.net.http1.serving import Serving, serving
@@ -51,14 +51,10 @@ def test_the_whole_server_is_serving(channel: grpc.Channel) -> None:
     assert check(channel, "") == SERVING
 
 
-def test_another_service_is_not_found_until_it_is_set(
-    server: Serving, channel: grpc.Channel, health: HealthService
-) -> None:
+def test_a_single_service_is_not_found(channel: grpc.Channel) -> None:
     with pytest.raises(grpc.RpcError) as error:
         check(channel, "etcdserverpb.KV")
     assert (error.value.code(), error.value.details()) == (grpc.StatusCode.NOT_FOUND, "unknown service")
-    server.thread.call(lambda: health.set_status("etcdserverpb.KV", NOT_SERVING))
-    assert check(channel, "etcdserverpb.KV") == NOT_SERVING
 
 
 def test_an_invalid_message_is_refused(channel: grpc.Channel) -> None:
@@ -74,30 +70,19 @@ def test_a_request_with_a_million_fields_is_not_parsed(channel: grpc.Channel) ->
     assert refused.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
-def test_all_are_listed(server: Serving, channel: grpc.Channel, health: HealthService) -> None:
-    server.thread.call(lambda: health.set_status("a", UNKNOWN))
+def test_the_list_has_the_whole_server(channel: grpc.Channel) -> None:
     reply = pb.HealthListResponse.FromString(channel.unary_unary(LIST)(b"", timeout=20, wait_for_ready=True))
-    assert {name: answer.status for name, answer in reply.statuses.items()} == {"": SERVING, "a": UNKNOWN}
-
-    def add_many() -> None:
-        for number in range(100):
-            health.set_status(f"s{number}", SERVING)
-
-    server.thread.call(add_many)
-    with pytest.raises(grpc.RpcError) as error:
-        channel.unary_unary(LIST)(b"", timeout=20)
-    assert error.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
-    assert error.value.details() == "server health list exceeds maximum capacity: 100"
+    assert {name: answer.status for name, answer in reply.statuses.items()} == {"": SERVING}
 
 
 def test_a_watch_gets_each_change_and_only_changes(
     server: Serving, channel: grpc.Channel, health: HealthService
 ) -> None:
-    statuses = watch(channel, "db")
-    assert next(statuses) == SERVICE_UNKNOWN
-    for status in (SERVING, NOT_SERVING, SERVING):
-        server.thread.call(lambda s=status: health.set_status("db", s))  # type: ignore[misc]
-        server.thread.call(lambda s=status: health.set_status("db", s))  # type: ignore[misc]
+    statuses = watch(channel, "")
+    assert next(statuses) == SERVING
+    for status in (NOT_SERVING, SERVING, NOT_SERVING):
+        server.thread.call(lambda s=status: health.set_status(s))  # type: ignore[misc]
+        server.thread.call(lambda s=status: health.set_status(s))  # type: ignore[misc]
         assert next(statuses) == status
 
 
@@ -108,7 +93,7 @@ def test_shutdown_is_final_and_reaches_watches(
     assert next(statuses) == SERVING
     server.thread.call(health.shutdown)
     assert next(statuses) == NOT_SERVING
-    server.thread.call(lambda: health.set_status("", SERVING))
+    server.thread.call(lambda: health.set_status(SERVING))
     assert check(channel, "") == NOT_SERVING
 
 
@@ -131,5 +116,5 @@ def test_ended_watches_are_removed(server: Serving, health: HealthService) -> No
         watches = [watch(channel, f"service-{number % 3}") for number in range(9)]
         for statuses in watches:
             assert next(statuses) == SERVICE_UNKNOWN
-        assert server.thread.call(lambda: sum(map(len, health._watches.values()))) == 9
-    server.wait_until(lambda: not health._watches)
+        assert server.thread.call(lambda: len(health._changed._waiters)) == 9
+    server.wait_until(lambda: not health._changed._waiters)

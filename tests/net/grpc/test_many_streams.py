@@ -162,4 +162,5 @@ def test_a_late_call_whose_data_is_not_read_is_reset() -> None:
         serving(grpc=grpc) as server,
         open_streams(server, 600, ("grpc-timeout", "200m"), settings=NO_WINDOW),
     ):
-        server.wait_until(lambda: counters.methods[PATH].started == 600 and not counters.active_streams)
+        server.wait_until(lambda: counters.methods[PATH].started == 600)
+        server.wait_until(lambda: not any(one.engine.streams for one in server.grpc.connections))

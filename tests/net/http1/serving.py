@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import ssl
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
@@ -15,6 +16,9 @@ from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.listener import Listener
+from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.net.tls.info import TlsInfo
+from kvorum.runtime.system.changing_files import FileSource
 from kvorum.telemetry.logging import DEBUG, Logger
 from tests.support.waiting import wait_until
 
@@ -134,7 +138,11 @@ def serving(
         http = HttpServer(logger, gate=gate, **http_options)
         setup(http)
         grpc_server = grpc or GrpcServer()
-        listener = Listener(logger, http1=http, http2=grpc_server, **(listener_options or {}))
+        options = dict(listener_options or {})
+        if isinstance(context := options.get("tls"), ssl.SSLContext):
+            source = FileSource((), lambda: context, lambda error: None)
+            options["tls"] = ServerTls(TlsInfo(), source, check_addresses=False)
+        listener = Listener(logger, http1=http, http2=grpc_server, **options)
 
         def start() -> list[Url]:
             urls = listener.bind([parse_url(url)])

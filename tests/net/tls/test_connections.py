@@ -362,7 +362,7 @@ def test_a_stalled_handshake_gives_its_place_to_a_waiting_one(authority, server_
         for _ in range(3 * BOUND):
             stack.enter_context(server.connect()).sendall(hello)
         refusals(server, '"error":"too many handshakes"', 2 * BOUND)
-        assert server.thread.call(server.listener.statistics).handshakes == BOUND
+        assert server.thread.call(lambda: len(server.listener._handshake_queue.pending)) == BOUND
         assert who(server, authority.context()) == b"None"
 
 
@@ -370,10 +370,10 @@ def test_of_too_many_connections_without_a_hello_the_oldest_is_dropped(authority
     options = {"tls": server_context, "silent_connections": BOUND, "handshake_seconds": 600}
     with serving(routes, url="https://127.0.0.1:0", listener_options=options) as server, ExitStack() as stack:
         silent = [stack.enter_context(server.connect()) for _ in range(BOUND)]
-        server.wait_until(lambda: server.listener.statistics().handshakes == BOUND)
+        server.wait_until(lambda: len(server.listener._handshake_queue.pending) == BOUND)
         assert who(server, authority.context()) == b"None"
         assert read_all(silent[0]) == b""
-        assert server.thread.call(server.listener.statistics).refused == 1
+        assert server.thread.call(lambda: server.listener._handshake_queue.refused) == 1
 
 
 @pytest.mark.parametrize("plain", [False, True], ids=["uvloop", "asyncio"])
@@ -397,7 +397,7 @@ def test_a_burst_of_clients_waits_and_none_is_dropped(
             raw.sendall(channel.take_output())
             if number == 2 * BOUND:
                 server.wait_until(lambda: len(queue._begun) == len(queue._hellos) == BOUND)
-        assert server.thread.call(server.listener.statistics).accepted == 2 * BOUND
+        assert server.thread.call(lambda: server.listener.accepted) == 2 * BOUND
         while clients:
             raw = select.select(list(clients), [], [], 60)[0][0]
             data = raw.recv(65536)
@@ -477,7 +477,7 @@ def test_shutdown_during_handshakes(authority: Authority, server_pair: Pair) -> 
         clients = [server.connect() for _ in range(5)]
         for client in clients[:3]:
             client.sendall(hello)
-        server.wait_until(lambda: server.listener.statistics().handshakes == 5)
+        server.wait_until(lambda: len(server.listener._handshake_queue.pending) == 5)
     for client in clients:
         read_all(client)
         client.close()
@@ -721,7 +721,7 @@ def test_http_and_https_on_one_port(authority: Authority, server_pair: Pair) -> 
             with secure(server, authority.context()) as client:
                 client.sendall(ASK)
                 assert read_all(client).endswith(b"ok")
-            assert server.thread.call(server.listener.statistics).refused == 0
+            assert server.thread.call(lambda: server.listener._handshake_queue.refused) == 0
             server.talk(b"\x16\x03\x01\0\x01\0")
             refusals(server, "rejected connection on client endpoint")
 

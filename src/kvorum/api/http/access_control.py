@@ -20,11 +20,12 @@ is WebSocket libraries, many of which send their target as ``Origin``.
 """
 
 from collections.abc import Callable, Collection, Iterable
-from typing import Any, Final, Protocol, final
+from typing import Final, final
 
 from kvorum.base.golang import quote
 from kvorum.base.urls import is_ip_address, is_loopback
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
+from kvorum.net.tls.identity import TransportInfo
 
 ANY: Final = "*"
 
@@ -39,13 +40,6 @@ _CREATES: Final = "/new"
 """The only route whose GET request changes data (the discovery service)."""
 _NOT_FOR_OTHER_PAGES: Final = b"Cache-Control: no-store\r\nVary: Origin\r\n"
 """Headers for browsers. A page could read an answer from their cache, without a request that names it."""
-
-
-class TransportInfo(Protocol):
-    """A connection, or a request on it."""
-
-    def extra_info(self, name: str) -> Any:
-        """Return a property of the transport."""
 
 
 @final

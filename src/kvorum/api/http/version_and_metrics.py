@@ -5,27 +5,16 @@ Source: etcd ``etcdhttp/version.go``, ``etcdhttp/metrics.go``.
 
 import gzip
 from collections.abc import Callable
-from typing import Protocol
 
 from kvorum import ETCD_VERSION
+from kvorum.cluster.membership import Cluster
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
 
 _EXPOSITION = ("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 
 
-class Versions(Protocol):
-    """The versions that the members have agreed on (``cluster/membership.py``)."""
-
-    version: str | None
-    """The cluster version, or None if it is not decided yet."""
-
-    @property
-    def storage_version(self) -> str:
-        """The release whose file format the data has."""
-
-
-def install_version(http: HttpServer, cluster: Versions) -> None:
+def install_version(http: HttpServer, cluster: Cluster) -> None:
     """Register ``/version``."""
 
     def version(request: HttpRequest) -> HttpResponse:

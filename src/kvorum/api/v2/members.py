@@ -3,17 +3,19 @@
 Source of behaviour: etcd 3.4.23 ``v2http/client.go`` (membersHandler, machinesHandler), ``httptypes``.
 """
 
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, Final, Protocol, final
+from typing import Any, Final, final
 
+from kvorum.api.membership_access import MembershipAccess
 from kvorum.api.v2.go_json import error_text, kind_of, valid_text
 from kvorum.api.v2.responses import NOT_AUTHORISED, MessageError, V2Responses, method_not_allowed
 from kvorum.base.go_json import json_string
 from kvorum.base.golang import MAX_UINT64
 from kvorum.base.urls import parse_urls
 from kvorum.cluster.conf_changes import ERR_ID_REMOVED, MemberInfo
-from kvorum.cluster.reconfigure import Confirm
+from kvorum.cluster.membership import Cluster
+from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.errors import ERR_MEMBER_EXIST, ERR_MEMBER_NOT_FOUND, ERR_PEER_URL_EXIST, EtcdError
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import TEXT_PLAIN, HttpRequest, HttpResponse
@@ -29,41 +31,6 @@ _METHODS: Final = ("GET", "POST", "DELETE", "PUT")
 _HEX: Final = frozenset("0123456789abcdefABCDEF")
 
 
-class MemberList(Protocol):
-    """The members of the cluster (``cluster/membership.py``)."""
-
-    def listed(self) -> list[MemberInfo]:
-        """Return the members in the order of their IDs."""
-
-    def member(self, member_id: int) -> MemberInfo | None:
-        """Return the member with this ID, or None."""
-
-
-class MemberChanges(Protocol):
-    """Changes the members (``cluster/reconfigure.py``). All methods raise EtcdError."""
-
-    async def add_member(
-        self, urls: Sequence[str], is_learner: bool, confirm: Confirm
-    ) -> tuple[MemberInfo, list[MemberInfo]]:
-        """Add a member. Returns it and all members."""
-
-    async def remove_member(self, member_id: int, confirm: Confirm) -> list[MemberInfo]:
-        """Remove a member."""
-
-    async def update_member(self, member_id: int, urls: Sequence[str], confirm: Confirm) -> list[MemberInfo]:
-        """Change the peer URLs of a member."""
-
-
-class ChangeAccess(Protocol):
-    """Checks permission to change members (``api/membership_access.py``)."""
-
-    async def allows(self, request: HttpRequest) -> bool:
-        """Return whether a request may change members. Raises MessageError."""
-
-    def catch_up(self) -> Awaitable[None]:
-        """Wait until this member has applied all changes of users. Raises EtcdError."""
-
-
 @final
 class MembersHandler:
     """Lists and changes members. ``leader`` returns the leader's ID, or 0 if there is no leader."""
@@ -71,9 +38,9 @@ class MembersHandler:
     def __init__(
         self,
         responses: V2Responses,
-        access: ChangeAccess,
-        cluster: MemberList,
-        changes: MemberChanges,
+        access: MembershipAccess,
+        cluster: Cluster,
+        changes: Reconfigure,
         leader: Callable[[], int],
     ) -> None:
         self._responses: Final = responses

@@ -4,12 +4,13 @@ Source of behaviour: etcd 3.4.23 ``v2http/client.go`` (statsHandler), ``v2stats/
 """
 
 from collections.abc import Callable
-from typing import Final, Protocol, final
+from typing import Final, final
 
-from kvorum.api.v2.members import MemberList
 from kvorum.api.v2.responses import MessageError
 from kvorum.base.duration import Duration
 from kvorum.base.go_json import json_string
+from kvorum.cluster.membership import Cluster
+from kvorum.cluster.peer.metrics import PeerMetrics
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.server.position import MemberPosition
@@ -18,16 +19,6 @@ from kvorum.storage.v2.times import format_time
 from kvorum.telemetry.logging import hex_id
 
 PREFIX: Final = "/v2/stats"
-
-
-class PeerStats(Protocol):
-    """Statistics of Raft's append messages (``cluster/peer/metrics.py``)."""
-
-    def appends_json(self) -> str:
-        """Return the counts and rates of the messages from and to other members, as JSON fields."""
-
-    def follower_json(self, name: str) -> str:
-        """Return the latencies and counts of the messages to one member."""
 
 
 @final
@@ -41,8 +32,8 @@ class StatsHandlers:
         self,
         position: MemberPosition,
         v2: V2Server,
-        cluster: MemberList,
-        peers: PeerStats,
+        cluster: Cluster,
+        peers: PeerMetrics,
         name: str,
         clock: Callable[[], int],
         loop_time: Callable[[], float],

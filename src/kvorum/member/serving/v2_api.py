@@ -15,7 +15,8 @@ from kvorum.api.v2.keys import METHODS, KeyOperations, KeysHandler
 from kvorum.api.v2.long_polls import LongPolls
 from kvorum.api.v2.members import MembersHandler
 from kvorum.api.v2.responses import V2Responses
-from kvorum.api.v2.stats import PeerStats, StatsHandlers
+from kvorum.api.v2.stats import StatsHandlers
+from kvorum.cluster.peer.metrics import PeerMetrics
 from kvorum.net.http1.server import HttpServer
 from kvorum.server.node import Node
 from kvorum.server.passwords import PasswordHasher
@@ -41,7 +42,7 @@ class V2Api:
         node: Node,
         log: Logger,
         name: str,
-        peers: PeerStats,
+        peers: PeerMetrics,
         passwords: PasswordHasher,
         gate: Gate,
         *,

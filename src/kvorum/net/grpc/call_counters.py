@@ -71,19 +71,9 @@ class RpcCounters:
     since the start. ``clients`` has a counter for each version of the API that clients name.
     """
 
-    __slots__ = (
-        "_active",
-        "clients",
-        "clock",
-        "connections",
-        "failed",
-        "methods",
-        "received_bytes",
-        "sent_bytes",
-    )
+    __slots__ = ("clients", "clock", "connections", "failed", "methods", "received_bytes", "sent_bytes")
 
-    def __init__(self, active_streams: Callable[[], int]) -> None:
-        self._active = active_streams
+    def __init__(self) -> None:
         self.methods: Final[dict[str, MethodCounters]] = {}
         self.received_bytes = 0
         self.sent_bytes = 0
@@ -91,11 +81,6 @@ class RpcCounters:
         self.clients: Final[dict[str, ClientCounters]] = {}
         self.clock: Callable[[], float] = time.monotonic
         self.failed: Final = [0] * len(CODE_NAMES)
-
-    @property
-    def active_streams(self) -> int:
-        """The number of open streams."""
-        return self._active()
 
     def client(self, version: str) -> ClientCounters:
         """Return the counters for a version. Clients can name any version, so long and late ones share."""

@@ -62,9 +62,7 @@ class GrpcServer:
         self.allows_origin: Final = allows_origin
         self.options: Final = options if options is not None else GrpcOptions()
         self.logger: Final = logger if logger is not None else logging.getLogger("kvorum.net")
-        self.call_counters: Final[RpcCounters] = (
-            RpcCounters(self._active_streams) if alike is None else alike.call_counters
-        )
+        self.call_counters: Final[RpcCounters] = RpcCounters() if alike is None else alike.call_counters
         self.connections: Final[dict[GrpcProtocol, None]] = {}
         self.methods: Final[MethodTable] = MethodTable(self.call_counters) if alike is None else alike.methods
         self.memory: Final[MemoryBudget] = alike.memory if alike else memory or MemoryBudget()
@@ -146,6 +144,3 @@ class GrpcServer:
                 return
             pool.count_closed()
             connection.evict()
-
-    def _active_streams(self) -> int:
-        return sum(len(connection.engine.streams) for connection in self.connections)

@@ -9,7 +9,6 @@ from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, TypeAlias, final
 from urllib.parse import quote
 
-from kvorum.base.limits import HTTP1_BODY_BYTES
 from kvorum.base.urls import normal_path
 from kvorum.net.calls import Chain, Interceptors
 from kvorum.net.http1.forms import unescape
@@ -71,19 +70,9 @@ class Router:
         self.fallback: Callable[[HttpRequest], HttpResponse] | None = None
         """Answers instead of 404 while the server's routes are not registered yet."""
 
-    def add(
-        self,
-        methods: str | Iterable[str],
-        path: str,
-        handler: Handler,
-        *,
-        max_body_bytes: int = HTTP1_BODY_BYTES,
-        long_poll: bool = False,
-        stream_body: bool = False,
-    ) -> None:
-        """Register a handler; see `HttpServer.route`."""
+    def add(self, methods: str | Iterable[str], path: str, route: Route) -> None:
+        """Register a route; see `HttpServer.route`."""
         assert path.startswith("/"), path
-        route = Route(handler, max_body_bytes=max_body_bytes, long_poll=long_poll, stream_body=stream_body)
         if self.interceptors is not None:
             route.chain = self.interceptors.of_route(path)
         entry = self._exact.setdefault(path, _Path())

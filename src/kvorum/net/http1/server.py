@@ -27,7 +27,7 @@ from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
 from kvorum.net.http1.connection import HttpConnection
-from kvorum.net.http1.router import Handler, Router
+from kvorum.net.http1.router import Handler, Route, Router
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.http1.uncompiled import ServedConnection
 from kvorum.net.sockets import wait_or_abort
@@ -114,14 +114,8 @@ class HttpServer:
             stream_body: call the handler when the headers are complete. It reads the body with
                 ``request.read()``.
         """
-        self.router.add(
-            methods,
-            path,
-            handler,
-            max_body_bytes=max_body_bytes,
-            long_poll=long_poll,
-            stream_body=stream_body,
-        )
+        route = Route(handler, max_body_bytes=max_body_bytes, long_poll=long_poll, stream_body=stream_body)
+        self.router.add(methods, path, route)
 
     @property
     def sockets(self) -> int:

@@ -129,12 +129,6 @@ class ServerTls:
         check = check_addresses and not info.skip_client_san_verify
         return ServerTls(info, FileSource(files, lambda: server_context(info), failed), check_addresses=check)
 
-    @staticmethod
-    def of(context: ssl.SSLContext) -> "ServerTls":
-        """Return a ServerTls for a fixed context, without files."""
-        source = FileSource((), lambda: context, lambda error: None)
-        return ServerTls(TlsInfo(), source, check_addresses=False)
-
 
 @final
 class HandshakeQueue:

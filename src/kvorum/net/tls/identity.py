@@ -8,14 +8,14 @@ CERTIFICATE_NAME: Final = "certificate_name"
 """The same for reports: it is there also if certificates name no users, and through the JSON gateway."""
 
 
-class HasExtraInfo(Protocol):
+class TransportInfo(Protocol):
     """A connection, request or call with information about its transport."""
 
     def extra_info(self, name: str) -> Any:
         """Return what the transport knows, or None."""
 
 
-def common_name(connection: HasExtraInfo) -> str | None:
+def common_name(connection: TransportInfo) -> str | None:
     """Return the common name in a client's verified certificate. Costs a dict lookup.
 
     Returns None without TLS, without a certificate, or without ``--client-cert-auth``, which verifies
