@@ -1,1 +1,1 @@
-"""Records that a change must keep: the released interface, the private ones, and the cost of a request."""
+"""Guards for the whole project: the documented names, the private interfaces, and the cost of a request."""
