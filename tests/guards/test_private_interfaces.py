@@ -4,6 +4,7 @@ import _ssl
 import asyncio
 import ctypes
 import gc
+import json
 import os
 import re
 import socket
@@ -29,7 +30,8 @@ ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs/design/private-interfaces.md"
 PRIVATE = re.compile(
     r"^ *(import|from) (_[a-z]|ctypes|opcode|(?!kvorum)\S+\.(_|internal))"
-    r"|(?<![\w-])(sys|asyncio|events|ssl|threading|dataclasses)(\.|, \")_[a-z]|\._sslobj",
+    r"|(?<![\w-])(sys|asyncio|events|ssl|threading|dataclasses)(\.|, \")_[a-z]|\._sslobj"
+    r"|json\.detect_encoding",
     re.MULTILINE,
 )
 
@@ -80,6 +82,11 @@ def test_python_names_its_base_executable():
 
 def test_json_strings_keep_their_unicode():
     assert json_string('é"\n') == '"é\\"\\n"'
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
+def test_the_encoding_of_a_text_is_detected(encoding):
+    assert json.detect_encoding("# not JSON: é".encode(encoding)) == encoding
 
 
 def test_uvloop_is_recognized_and_takes_attributes():

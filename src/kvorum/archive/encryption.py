@@ -4,8 +4,8 @@ A *recipient* is a public key, which members encrypt for. An *identity* is the s
 and only the tools get one. No error repeats a text that was given as a key, because it may be a secret one.
 """
 
-import codecs
 import io
+import json
 import re
 from collections.abc import Sequence
 from types import ModuleType
@@ -119,8 +119,7 @@ def _secret_keys_in(path: str) -> list[str]:
             data = file.read(_IDENTITY_FILE_BYTES)
     except OSError as error:
         raise ArchiveError(f"cannot read --archive-identity {path}: {str(error.strerror).lower()}") from None
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = data.decode("utf-16" if is_wide else "utf-8-sig", "replace")
+    text = data.decode(json.detect_encoding(data), "replace")
     if text.lstrip().startswith(("age-encryption.org/", "-----BEGIN AGE ENCRYPTED")):
         raise ArchiveError(f"{path} is encrypted itself: use --archive-identity <(age --decrypt FILE)")
     keys = [key for line in text.splitlines() for key in _SECRET_KEY.findall(line.partition("#")[0])]

@@ -3,6 +3,7 @@
 Each hint is empty or begins with a semicolon, so that it can follow the error text of etcd.
 """
 
+import json
 import unicodedata
 from collections.abc import Iterable
 from typing import Final
@@ -42,8 +43,7 @@ def flag_hint(typed: str, names: Iterable[str]) -> str:
 
 def yaml_hint(data: bytes) -> str:
     """Return a hint if a YAML file has an invisible character outside its comments."""
-    encoding = "utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig"
-    for number, line in enumerate(data.decode(encoding, "replace").split("\n"), 1):
+    for number, line in enumerate(data.decode(json.detect_encoding(data), "replace").split("\n"), 1):
         if found := invisible_character(f" {line}".partition(" #")[0]):
             return f"; line {number} contains {found}"
     return ""

@@ -28,6 +28,7 @@ FORMS = {
     "Windows": lambda data: data.replace(b"\n", b"\r\n"),
     "converted twice": lambda data: data.replace(b"\n", b"\r\r\n"),
     "UTF-16": lambda data: data.decode().encode("utf-16"),
+    "UTF-16 without a mark": lambda data: data.decode().encode("utf-16-le"),
     "indented": lambda data: textwrap.indent(data.decode(), "  ").encode(),
     "one line": lambda data: data.replace(b"\n", b" "),
     "comments": lambda data: data.replace(b"-----BEGIN", b"# M\xfcller\n-----BEGIN"),

@@ -7,8 +7,8 @@ user        *             requests=1000
 user        root          unlimited
 """
 
-import codecs
 import ipaddress
+import json
 import math
 import re
 from typing import Final, NamedTuple, TypeAlias
@@ -65,7 +65,8 @@ def parse_rules(data: bytes) -> Rules:
     """Return the rules in the content of a file. Raises ValueError, which names the line."""
     rules: Rules = {}
     lines: dict[tuple[str, str | Network], int] = {}
-    for number, raw in enumerate(_LINE_END.split(_text_of(data)), 1):
+    text = data.decode(json.detect_encoding(data), "replace")  # a comment may be in a legacy encoding
+    for number, raw in enumerate(_LINE_END.split(text), 1):
         line = raw.translate(_INVISIBLE).strip()
         if not line or line.startswith("#"):
             continue
@@ -77,15 +78,6 @@ def parse_rules(data: bytes) -> Rules:
             raise ValueError(f"line {number}: {error}") from None
         lines.setdefault(client, number)
     return rules
-
-
-def _text_of(data: bytes) -> str:
-    """Decode UTF-8 or UTF-16. Bytes of another encoding become U+FFFD, which only comments may contain."""
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16", "replace")
-    if data[:2].count(0) == 1:
-        return data.decode("utf-16-le" if data[0] else "utf-16-be", "replace")
-    return data.decode("utf-8", "replace")
 
 
 def _rule_of(line: str) -> tuple[tuple[str, str | Network], Limit]:

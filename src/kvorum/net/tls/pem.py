@@ -5,7 +5,7 @@ be UTF-16, as PowerShell writes it.
 """
 
 import base64
-import codecs
+import json
 import os
 import re
 import tempfile
@@ -37,10 +37,9 @@ class Block(NamedTuple):
 
 def blocks_of(data: bytes) -> list[Block]:
     """Return the blocks of a file. As in Go, one that is damaged or commented out is skipped."""
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        data = data.decode("utf-16", "replace").encode()
+    text = data.decode(json.detect_encoding(data), "replace")  # the text between blocks may be any bytes
     blocks = []
-    for kind, body in _BLOCK.findall(data.replace(codecs.BOM_UTF8, b"").replace(b"\r", b"\n")):
+    for kind, body in _BLOCK.findall(text.replace("\ufeff", "").replace("\r", "\n").encode()):
         if b"Proc-Type: 4,ENCRYPTED" in body:
             blocks.append(Block("ENCRYPTED PRIVATE KEY", b""))
             continue

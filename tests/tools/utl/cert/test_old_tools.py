@@ -133,6 +133,8 @@ def test_each_file_is_renewed_or_named(cert):
     forms = {
         "upper.CRT": text.encode(),
         "windows.cer": text.replace("\n", "\r\n").encode("utf-16"),
+        "notepad.pem": text.encode("utf-8-sig"),
+        "unmarked.pem": text.encode("utf-16-be"),
         "comment.pem": b"Subject: M\xfcller\n" + text.encode(),
         "label.pem": text.replace("CERTIFICATE", "X509 CERTIFICATE").encode(),
         "foreign.crt": Path("foreign.crt").read_bytes() + Path("ca.crt").read_bytes(),
@@ -144,7 +146,18 @@ def test_each_file_is_renewed_or_named(cert):
     assert Path("app.crt.bak").read_text() == text
     assert all(map(is_renewed, forms))
     assert Path("windows.cer").read_text("utf-16") == Path("app.crt").read_text()
+    renewed = Path("app.crt").read_text()
+    assert Path("notepad.pem").read_bytes() == renewed.encode("utf-8-sig")
+    assert Path("unmarked.pem").read_bytes() == renewed.encode("utf-16-be")
+    assert Path("comment.pem").read_bytes() == b"Subject: M\xfcller\n" + renewed.encode()
     load("app.crt").verify_directly_issued_by(load("ca.crt"))
+
+
+def test_a_file_in_two_encodings_is_not_rewritten(cert):
+    make("ca")
+    mixed = Path("ca.crt").read_text().encode("utf-16") + b"\n"
+    Path("ca.crt").write_bytes(mixed)
+    cert("renew --ca --days 100", refused="it is not valid utf-16")
 
 
 @pytest.mark.parametrize(

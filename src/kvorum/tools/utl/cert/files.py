@@ -1,6 +1,6 @@
 """Finds and reads certificates, keys and revocation lists, and writes files atomically."""
 
-import codecs
+import json
 import os
 import re
 import stat
@@ -24,7 +24,9 @@ from kvorum.tools.utl.cert.signing import PrivateKey
 CERTIFICATE_SUFFIXES: Final = (".crt", ".cert", ".pem")
 _SEARCHED_SUFFIXES: Final = (*CERTIFICATE_SUFFIXES, ".cer")
 _KINDS: Final = ("CERTIFICATE", "X509 CERTIFICATE")
-_CERTIFICATE: Final = re.compile(rb"-----BEGIN ((?:X509 )?CERTIFICATE)-----(\s*)[^-]*-----END \1-----")
+_CERTIFICATE: Final = re.compile(
+    r"-----BEGIN ((?:X509 )?CERTIFICATE)-----(\s*)[^-]*-----END \1-----", re.ASCII
+)
 _SEARCHED_BYTES: Final = 1024 * 1024
 """How much is read of a file whose name does not tell its content. The public CAs together take a quarter."""
 
@@ -155,19 +157,21 @@ def substitute(path: Path, replacements: Mapping[bytes, ChainLink]) -> bytes:
     def replaced(block: Block) -> Block:
         return Block(block.kind, replacements[block.der].der) if block.der in replacements else block
 
-    def replacement(match: re.Match[bytes]) -> bytes:
-        for block in blocks_of(match[0]):
+    def replacement(match: re.Match[str]) -> str:
+        for block in blocks_of(match[0].encode(errors="replace")):
             if block.der in replacements:
-                return replaced(block).text.rstrip().replace(b"\n", match[2] or b"\n")
+                return replaced(block).text.decode().rstrip().replace("\n", match[2] or "\n")
         return match[0]
 
     old = path.read_bytes()
-    if encoding := {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}.get(old[:2]):
-        new = (
-            _CERTIFICATE.sub(replacement, old.decode(encoding, "replace").encode()).decode().encode(encoding)
-        )
-    else:
-        new = _CERTIFICATE.sub(replacement, old)
+    encoding = json.detect_encoding(old)
+    try:
+        text = old.decode(encoding, "surrogateescape")  # keeps the bytes of a comment in a legacy encoding
+        new = _CERTIFICATE.sub(replacement, text).encode(encoding, "surrogateescape")
+    except UnicodeError:
+        raise CtlError(
+            EXIT_ERROR, f"cannot renew {path}: it is not valid {encoding}; no file was changed"
+        ) from None
     if blocks_of(new) != [replaced(block) if block.kind in _KINDS else block for block in blocks_of(old)]:
         raise CtlError(EXIT_ERROR, f"cannot renew {path}: its PEM blocks are irregular; no file was changed")
     return new
