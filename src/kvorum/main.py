@@ -61,7 +61,7 @@ USAGE: Final = """Usage:
     Forward TCP connections to a cluster.
 
   kvorum grpc-proxy start [flags]
-    Start a gRPC proxy, which caches reads and shares watches among clients.
+    Start a gRPC proxy, which shares watches among clients.
 
   kvorum --version
     Print the version.

@@ -54,7 +54,7 @@ def test_defaults() -> None:
     assert config.request_timeout == 7 * SECOND
     assert config.compaction_retention() == 0
     assert config.cors == config.host_whitelist == ("*",)
-    assert not config.given
+    assert not config.sources
     assert not config.without_effect()
     config.open_log()
 
@@ -62,7 +62,7 @@ def test_defaults() -> None:
 def test_flags_and_variables_override_defaults() -> None:
     config = read("--name=a", environment={"ETCD_SNAPSHOT_COUNT": "7", "ETCD_PRE_VOTE": "f", "PATH": "x"})
     assert (config.name, config.snapshot_count, config.pre_vote) == ("a", 7, False)
-    assert config.given == {"name", "snapshot-count", "pre-vote"}
+    assert config.sources.keys() == {"name", "snapshot-count", "pre-vote"}
     assert config.is_given("name")
     assert config.data_dir == "a.etcd"
     assert config.initial_cluster == "a=http://localhost:2380"

@@ -194,7 +194,7 @@ def test_text_stays_as_typed(text):
 def test_empty_values_and_zeros_leave_the_defaults():
     """A given ``cors`` or ``host-whitelist`` would admit browsers."""
     config, _ = read("{cors: '', host-whitelist: '', snapshot-count: 0, backend-batch-limit: 0, enable-v2: }")
-    assert config.given == {"config-file"}
+    assert config.sources.keys() == {"config-file"}
     assert read("enable-v2: true")[0].is_given("enable-v2")
     assert read(environment={"ETCD_ENABLE_V2": "true"})[0].is_given("enable-v2")
 

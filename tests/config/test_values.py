@@ -122,5 +122,5 @@ def test_durations_survive_their_text(nanoseconds: int) -> None:
 
 def test_duration_units() -> None:
     assert Duration(1_500_000_000).seconds == 1.5
-    assert Duration(1_500_000).milliseconds == 1.5
+    assert Duration(1_500_000).seconds == 0.0015
     assert Duration.from_seconds(0.25) == 250 * MILLISECOND

@@ -21,11 +21,6 @@ class Duration(int):
         """The duration in seconds, the unit of the event loop's clock."""
         return self / 1e9
 
-    @property
-    def milliseconds(self) -> float:
-        """The duration in milliseconds."""
-        return self / 1e6
-
     @classmethod
     def from_seconds(cls, seconds: float) -> "Duration":
         """Return the duration nearest to ``seconds``."""

@@ -83,12 +83,12 @@ def parse_uint(text: str, maximum: int = MAX_UINT64) -> int:
     return number
 
 
-def parse_int(text: str, minimum: int = MIN_INT64, maximum: int = MAX_INT64) -> int:
+def parse_int(text: str) -> int:
     """Parse a signed number; see `parse_uint`."""
     negative = text[:1] == "-"
     number = _magnitude(text[1:] if text[:1] in ("+", "-") else text)
     number = -number if negative else number
-    if not minimum <= number <= maximum:
+    if not MIN_INT64 <= number <= MAX_INT64:
         raise GoRangeError(text)
     return number
 

@@ -68,16 +68,14 @@ def repair_files(member: str, *, has_peers: bool = False) -> str:
     )
 
 
-def restore_backup(backup: str = "") -> str:
+def restore_backup() -> str:
     """Return how to begin a new cluster from a snapshot file or from the archive."""
-    file = shlex.quote(backup or "FILE")
-    archive = "" if backup else " For an archive, use `kvorumutl archive restore` with the same flags."
     return (
-        f"Procedure restore-backup{backup and f' from {backup}'}: stop all members only when `kvorumutl"
-        f" snapshot status {file}` accepts the file. Move their data directories away and keep them, run"
-        f" `kvorumutl snapshot restore {file} --data-dir DATA_DIR --name NAME --initial-cluster MEMBERS"
-        " --initial-cluster-token NEW_TOKEN --initial-advertise-peer-urls URL` for each, and start"
-        f" them.{archive} The writes since the backup are lost."
+        "Procedure restore-backup: stop all members only when `kvorumutl snapshot status FILE` accepts the"
+        " file. Move their data directories away and keep them, run `kvorumutl snapshot restore FILE"
+        " --data-dir DATA_DIR --name NAME --initial-cluster MEMBERS --initial-cluster-token NEW_TOKEN"
+        " --initial-advertise-peer-urls URL` for each, and start them. For an archive, use `kvorumutl archive"
+        " restore` with the same flags. The writes since the backup are lost."
     )
 
 

@@ -256,11 +256,6 @@ class Config:
     follows_peers: bool = False
     """No flag: whether an embedded member keeps comparing its peers with the cluster's members."""
 
-    @property
-    def given(self) -> frozenset[str]:
-        """Names of the flags set on the command line, in the environment or in the file."""
-        return frozenset(self.sources)
-
     def value(self, name: str) -> Value:
         """Return the value of any flag, by name."""
         return self.values[name]
@@ -522,7 +517,7 @@ class Config:
         flags = {
             name: reason
             for name, reason in NO_EFFECT.items()
-            if name in self.given and self.values[name] != FLAGS[name].default_value
+            if self.is_given(name) and self.values[name] != FLAGS[name].default_value
         }
         gates = self.features.changed()
         return flags | {

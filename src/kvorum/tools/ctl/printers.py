@@ -6,8 +6,8 @@ with etcdctl's "not supported". Printers write bytes, because keys and values ne
 behaviour: etcdctl ``command/printer*.go``.
 """
 
-from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple, Protocol, final
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple, final
 
 from google.protobuf.message import Message
 
@@ -18,19 +18,7 @@ from kvorum.tools.cli.errors import EXIT_BAD_FEATURE, CtlError
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.ctl import response_format
 from kvorum.tools.ctl.response_format import enum_name, to_plain
-
-
-class OutputStreams(Protocol):
-    """The output streams of a printer: stdout for bytes, stderr for text."""
-
-    def out(self, data: bytes) -> None:
-        """Write to stdout."""
-
-    def error(self, text: str) -> None:
-        """Write to stderr."""
-
-    def flush(self) -> None:
-        """Flush stdout."""
+from kvorum.tools.ctl.session import StandardStreams
 
 
 class Health(NamedTuple):
@@ -42,6 +30,7 @@ class Health(NamedTuple):
     error: str = ""
 
 
+Rows = Sequence[Sequence[str]]
 Statuses = Sequence[tuple[str, pb.StatusResponse]]
 Hashes = Sequence[tuple[str, pb.HashKVResponse]]
 
@@ -51,7 +40,7 @@ class Printer:
 
     format: str = ""
 
-    def __init__(self, writer: OutputStreams, *, hexadecimal: bool = False) -> None:
+    def __init__(self, writer: StandardStreams, *, hexadecimal: bool) -> None:
         self.writer: Final = writer
         self.hexadecimal: Final = hexadecimal
         self.value_only = False
@@ -62,29 +51,35 @@ class Printer:
 
     def answer(self, response: Message) -> None:
         """Print a response."""
-        raise self._unsupported()
+        raise self.unsupported()
 
     def events(self, response: pb.WatchResponse) -> None:
         """Print the events of a watch."""
-        raise self._unsupported()
+        raise self.unsupported()
 
     def members(self, response: pb.MemberListResponse) -> None:
         """Print the members of the cluster."""
-        self.answer(response)
+        header = ("ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner")
+        self._table(header, _member_rows(response))
 
     def health(self, healths: Sequence[Health]) -> None:
         """Print the endpoints' health."""
-        raise self._unsupported()
+        self._table(_HEALTH_HEADER, _health_rows(healths))
 
     def statuses(self, statuses: Statuses) -> None:
         """Print the endpoints' status."""
-        raise self._unsupported()
+        self._table(_STATUS_HEADER, _status_rows(statuses))
 
     def hashes(self, hashes: Hashes) -> None:
         """Print the hashes of the endpoints' keys."""
-        raise self._unsupported()
+        rows = [[endpoint, str(answer.hash), str(answer.hash_revision)] for endpoint, answer in hashes]
+        self._table(("endpoint", "hash", "hash_revision"), rows)
 
-    def _unsupported(self) -> CtlError:
+    def _table(self, header: Sequence[str], rows: Rows) -> None:
+        raise self.unsupported()
+
+    def unsupported(self) -> CtlError:
+        """Return the error for output that this format lacks."""
         return CtlError(EXIT_BAD_FEATURE, f"{self.format} not supported as output format")
 
 
@@ -126,10 +121,6 @@ class SimplePrinter(Printer):
                 self.writer.out(form(pair.key) + b"\n")
             self.writer.out(form(pair.value) + b"\n")
 
-    def members(self, response: pb.MemberListResponse) -> None:
-        """Print one line for each member."""
-        self._rows(_member_rows(response))
-
     def health(self, healths: Sequence[Health]) -> None:
         """Print one line for each endpoint, unhealthy ones on stderr."""
         for item in healths:
@@ -138,15 +129,7 @@ class SimplePrinter(Printer):
             else:
                 self.line(f"{item.endpoint} is healthy: successfully committed proposal: took = {item.took}")
 
-    def statuses(self, statuses: Statuses) -> None:
-        """Print one line for each endpoint."""
-        self._rows(_status_rows(statuses))
-
-    def hashes(self, hashes: Hashes) -> None:
-        """Print one line for each endpoint."""
-        self._rows(_hash_rows(hashes))
-
-    def _rows(self, rows: Sequence[Sequence[str]]) -> None:
+    def _table(self, header: Sequence[str], rows: Rows) -> None:
         for row in rows:
             self.line(", ".join(row))
 
@@ -176,7 +159,7 @@ class FieldsPrinter(Printer):
     def answer(self, response: Message) -> None:
         """Print a response."""
         if isinstance(response, response_format.WITHOUT_FIELDS):
-            raise self._unsupported()
+            raise self.unsupported()
         header = getattr(response, "header", None)
         if isinstance(header, pb.ResponseHeader):
             self._header(header)
@@ -288,6 +271,10 @@ class JsonPrinter(Printer):
         else:
             self._json(response_format.plain(response))
 
+    def members(self, response: pb.MemberListResponse) -> None:
+        """Print the whole response."""
+        self.answer(response)
+
     def events(self, response: pb.WatchResponse) -> None:
         """Print a watch response, as Go's client represents it."""
         self._json(response_format.plain_events(response))
@@ -330,6 +317,10 @@ class ProtobufPrinter(Printer):
             response = response.header
         self.writer.out(response.SerializeToString())
 
+    def members(self, response: pb.MemberListResponse) -> None:
+        """Print the whole response."""
+        self.answer(response)
+
     def events(self, response: pb.WatchResponse) -> None:
         """Print a watch response."""
         kept = pb.WatchResponse(header=response.header, events=response.events)
@@ -342,28 +333,7 @@ class TablePrinter(Printer):
 
     format = "table"
 
-    def members(self, response: pb.MemberListResponse) -> None:
-        """Print the members."""
-        self._table(
-            ("ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"), _member_rows(response)
-        )
-
-    def health(self, healths: Sequence[Health]) -> None:
-        """Print the endpoints."""
-        rows = [
-            [item.endpoint, "true" if item.healthy else "false", item.took, item.error] for item in healths
-        ]
-        self._table(("endpoint", "health", "took", "error"), rows)
-
-    def statuses(self, statuses: Statuses) -> None:
-        """Print the endpoints."""
-        self._table(_STATUS_HEADER, _status_rows(statuses))
-
-    def hashes(self, hashes: Hashes) -> None:
-        """Print the endpoints."""
-        self._table(("endpoint", "hash", "hash_revision"), _hash_rows(hashes))
-
-    def _table(self, header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+    def _table(self, header: Sequence[str], rows: Rows) -> None:
         self.writer.out(render(header, rows).encode())
 
 
@@ -371,57 +341,22 @@ class TablePrinter(Printer):
 class TerminalPrinter(SimplePrinter):
     """Prints lists as tables if the terminal is wide enough, and all else like `SimplePrinter`."""
 
-    def __init__(self, writer: OutputStreams, columns: int, *, hexadecimal: bool) -> None:
-        super().__init__(writer, hexadecimal=hexadecimal)
-        self._columns: Final = columns
-
-    def members(self, response: pb.MemberListResponse) -> None:
-        """Print the members."""
-        if not self._fits(lambda table: table.members(response)):
-            super().members(response)
-
     def health(self, healths: Sequence[Health]) -> None:
         """Print the endpoints."""
-        if not self._fits(lambda table: table.health(healths)):
+        if not self._print_if_fitting(_HEALTH_HEADER, _health_rows(healths)):
             super().health(healths)
 
-    def statuses(self, statuses: Statuses) -> None:
-        """Print the endpoints."""
-        if not self._fits(lambda table: table.statuses(statuses)):
-            super().statuses(statuses)
+    def _table(self, header: Sequence[str], rows: Rows) -> None:
+        if not self._print_if_fitting(header, rows):
+            super()._table(header, rows)
 
-    def hashes(self, hashes: Hashes) -> None:
-        """Print the endpoints."""
-        if not self._fits(lambda table: table.hashes(hashes)):
-            super().hashes(hashes)
-
-    def _fits(self, show: Callable[[TablePrinter], None]) -> bool:
-        """Print a table, and return whether its lines are short enough. Otherwise nothing is printed."""
-        text = _Buffer()
-        show(TablePrinter(text, hexadecimal=self.hexadecimal))
-        if max(map(len, text.data.decode().splitlines()), default=0) > self._columns:
+    def _print_if_fitting(self, header: Sequence[str], rows: Rows) -> bool:
+        """Print a table if its lines are short enough, and return whether they are."""
+        text = render(header, rows)
+        if max(map(len, text.splitlines())) > self.writer.columns():
             return False
-        self.writer.out(text.data)
+        self.writer.out(text.encode())
         return True
-
-
-@final
-class _Buffer:
-    """Keeps the output of a printer."""
-
-    def __init__(self) -> None:
-        self.data = b""
-
-    def out(self, data: bytes) -> None:
-        """Keep the bytes."""
-        self.data += data
-
-    def error(self, text: str) -> None:
-        """Keep the text, too."""
-        self.data += text.encode()
-
-    def flush(self) -> None:
-        """Do nothing."""
 
 
 _PRINTERS: Final[dict[str, type[Printer]]] = {
@@ -430,7 +365,7 @@ _PRINTERS: Final[dict[str, type[Printer]]] = {
 }
 
 
-def printer_of(name: str, writer: OutputStreams, *, hexadecimal: bool) -> Printer:
+def printer_of(name: str, writer: StandardStreams, *, hexadecimal: bool) -> Printer:
     """Return the printer for ``--write-out``. Raises CtlError for an unknown format."""
     printer = _PRINTERS.get(name)
     if printer is None:
@@ -448,6 +383,7 @@ def operations(response: pb.TxnResponse) -> list[Message]:
     return parts
 
 
+_HEALTH_HEADER: Final = ("endpoint", "health", "took", "error")
 _STATUS_HEADER: Final = (
     "endpoint",
     "ID",
@@ -514,5 +450,5 @@ def _status_rows(statuses: Statuses) -> list[list[str]]:
     ]
 
 
-def _hash_rows(hashes: Hashes) -> list[list[str]]:
-    return [[endpoint, str(answer.hash), str(answer.hash_revision)] for endpoint, answer in hashes]
+def _health_rows(healths: Sequence[Health]) -> list[list[str]]:
+    return [[item.endpoint, _true(item.healthy), item.took, item.error] for item in healths]

@@ -110,8 +110,14 @@ class Session:
 
         settings, streams = self.settings, self.streams
         if not self._has_format and streams.columns():
-            return TerminalPrinter(streams, streams.columns(), hexadecimal=settings.hex)
+            return TerminalPrinter(streams, hexadecimal=settings.hex)
         return printer_of(settings.write_out, streams, hexadecimal=settings.hex)
+
+    def require_format(self, *supported: str) -> str:
+        """Return the output format. Raises CtlError if the command does not support it."""
+        if self.printer.format not in supported:
+            raise self.printer.unsupported()
+        return self.printer.format
 
     def call(self, method: str, request: "Message", response: type[R], endpoint: str | None = None) -> R:
         """Make a unary call; see `Client.call`."""

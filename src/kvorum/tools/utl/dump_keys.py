@@ -2,12 +2,12 @@
 
 import base64
 import json
-from collections.abc import Callable
+import sys
 from dataclasses import dataclass
 
 from kvorum.base.golang import quote
 from kvorum.base.key_range import prefix_end
-from kvorum.storage.mvcc.keyvalue import key_of, parse
+from kvorum.storage.mvcc.keyvalue import key_of, parse, value_of
 from kvorum.storage.mvcc.revision import is_tombstone, main_of, sub_of
 from kvorum.storage.mvcc.store import Store
 
@@ -23,7 +23,7 @@ class Selection:
     as_json: bool = False
 
 
-def dump_keys(store: Store, chosen: Selection, write: Callable[[str], None]) -> None:
+def dump_keys(store: Store, chosen: Selection) -> None:
     """Print one key on each line, in order.
 
     Raises:
@@ -38,12 +38,12 @@ def dump_keys(store: Store, chosen: Selection, write: Callable[[str], None]) -> 
         keys_only=chosen.keys_only,
     )
     if not chosen.as_json:
-        write("create\tmod\tversion\tlease\tkey" + ("\n" if chosen.keys_only else "\tvalue\n"))
+        sys.stdout.write("create\tmod\tversion\tlease\tkey" + ("\n" if chosen.keys_only else "\tvalue\n"))
     for kv in found.kvs:
-        write(_json(kv, chosen) if chosen.as_json else _line(kv, chosen))
+        sys.stdout.write(_json(kv, chosen) if chosen.as_json else _line(kv, chosen))
 
 
-def dump_history(store: Store, chosen: Selection, write: Callable[[str], None]) -> None:
+def dump_history(store: Store, chosen: Selection) -> None:
     """Print each record of the revision tree on a line, oldest first."""
     shown = 0
     for packed, kv in store.records(b"\0"):
@@ -55,13 +55,13 @@ def dump_history(store: Store, chosen: Selection, write: Callable[[str], None]) 
             break
         shown += 1
         what = "delete" if is_tombstone(packed) else "put"
-        value = "" if chosen.keys_only or is_tombstone(packed) else f"\t{quote(_value(kv))}"
-        write(f"{main_of(packed)}.{sub_of(packed)}\t{what}\t{quote(key_of(kv))}{value}\n")
+        value = "" if chosen.keys_only or is_tombstone(packed) else f"\t{quote(value_of(kv))}"
+        sys.stdout.write(f"{main_of(packed)}.{sub_of(packed)}\t{what}\t{quote(key_of(kv))}{value}\n")
 
 
 def _line(kv: bytes, chosen: Selection) -> str:
     view = parse(kv)
-    value = "" if chosen.keys_only else f"\t{quote(_value(kv))}"
+    value = "" if chosen.keys_only else f"\t{quote(value_of(kv))}"
     numbers = f"{view.create_revision}\t{view.mod_revision}\t{view.version}\t{view.lease:x}"
     return f"{numbers}\t{quote(view.key)}{value}\n"
 
@@ -75,12 +75,7 @@ def _json(kv: bytes, chosen: Selection) -> str:
         "version": view.version,
     }
     if not chosen.keys_only:
-        shown["value"] = base64.b64encode(_value(kv)).decode()
+        shown["value"] = base64.b64encode(value_of(kv)).decode()
     if view.lease:
         shown["lease"] = view.lease
     return json.dumps(shown, separators=(",", ":")) + "\n"
-
-
-def _value(kv: bytes) -> bytes:
-    view = parse(kv)
-    return kv[view.value_start : view.value_end]

@@ -3,7 +3,7 @@
 Entries have the format of etcd's ``etcd-dump-logs``: term, index, ``norm`` or ``conf``, and the request.
 """
 
-from collections.abc import Callable
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -72,7 +72,7 @@ class Filter:
     """Print long entries completely."""
 
 
-def dump_wal(folder: Path, chosen: Filter, write: Callable[[str], None]) -> None:
+def dump_wal(folder: Path, chosen: Filter) -> None:
     """Print the log's records. Raises WalError or OSError if the log cannot be read to its end."""
 
     def record(path: str, offset: int, kind: int, data: bytes) -> None:
@@ -80,12 +80,12 @@ def dump_wal(folder: Path, chosen: Filter, write: Callable[[str], None]) -> None
         if kind == ENTRY_TYPE:
             entry = decode_entry(data)
             if entry.index >= chosen.start_index and entry_types(entry) & chosen.entry_types:
-                write(f"{place}{entry_line(entry, full=chosen.full)}\n")
+                sys.stdout.write(f"{place}{entry_line(entry, full=chosen.full)}\n")
         elif chosen.all_records:
-            write(f"{place}{_RECORD_NAMES[kind]}\t{_record_text(kind, data)}\n")
+            sys.stdout.write(f"{place}{_RECORD_NAMES[kind]}\t{_record_text(kind, data)}\n")
 
     if not chosen.all_records:
-        write("term\t     index\ttype\tdata\n")
+        sys.stdout.write("term\t     index\ttype\tdata\n")
     read_log(str(folder), on_record=record)
 
 

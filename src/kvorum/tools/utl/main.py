@@ -161,10 +161,6 @@ def _show(params: Params, values: Mapping[str, object], labels: Words, header: W
         print(", ".join(row))
 
 
-def _write(text: str) -> None:
-    sys.stdout.write(text)
-
-
 def _only(params: Params, *formats: str) -> bool:
     """Return whether the format is ``json``. Raises CtlError if it is not among ``formats``."""
     form = params["write_out"]
@@ -261,7 +257,7 @@ def _dump_wal(words: Words, params: Params) -> None:
     data = _data_dir(_path(words), params)
     with data.locked():
         chosen = Filter(params["start_index"], types, params["records"], params["full"])
-        dump_wal(data.wal, chosen, _write)
+        dump_wal(data.wal, chosen)
 
 
 def _dump_keys_options() -> list[Flag]:
@@ -284,7 +280,7 @@ def _dump_keys(words: Words, params: Params) -> None:
     chosen = Selection(prefix, params["rev"], params["limit"], params["keys_only"], as_json)
     data = _data_dir(_path(words), params)
     with data.locked(), data.store() as store:
-        (dump_history if params["history"] else dump_keys)(store, chosen, _write)
+        (dump_history if params["history"] else dump_keys)(store, chosen)
         _warn_of_later_entries(data, store.applied.index)
 
 

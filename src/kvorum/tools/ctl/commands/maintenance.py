@@ -188,7 +188,9 @@ def _private(path: str, flags: int) -> int:
 
 def run_alarm_list(session: Session, words: Words, params: Params) -> None:
     """Print the active alarms."""
-    _alarm(session, words, "list", pb.AlarmRequest.GET)
+    _no_words(words, "list")
+    request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
+    session.printer.answer(session.call("Maintenance/Alarm", request, pb.AlarmResponse))
 
 
 def run_alarm_disarm(session: Session, words: Words, params: Params) -> None:
@@ -203,13 +205,6 @@ def run_alarm_disarm(session: Session, words: Words, params: Params) -> None:
         disarmed = session.call("Maintenance/Alarm", request, pb.AlarmResponse)
         answer.alarms.extend(disarmed.alarms)
     session.printer.answer(answer)
-
-
-def _alarm(session: Session, words: Words, name: str, action: pb.AlarmRequest.AlarmAction) -> None:
-    _no_words(words, name)
-    session.printer.answer(
-        session.call("Maintenance/Alarm", pb.AlarmRequest(action=action), pb.AlarmResponse)
-    )
 
 
 def _no_words(words: Words, name: str) -> None:

@@ -22,7 +22,7 @@ from kvorum.diagnosis.key_changes import CHANGED, DELETE, KINDS, LEASE_GONE, RES
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.cli.typed_time import is_relative, parse_time
 from kvorum.tools.ctl.commands.copying.revert_plan import (
@@ -66,9 +66,7 @@ def run_revert(session: Session, words: Words, params: Params) -> None:
     """Show what differs, and write the old keys once that is confirmed."""
     _check(words, params)
     params = {**params, "time_ms": _parsed(params["to_time"]) if params["to_time"] else 0}
-    form = session.printer.format
-    if form not in ("simple", "json"):
-        raise CtlError(EXIT_BAD_FEATURE, f"{form} not supported as output format")
+    form = session.require_format("simple", "json")
     asks = not params["yes"] and not params["dry_run"] and sys.stdin.isatty()
 
     def say(line: str) -> None:

@@ -13,7 +13,7 @@ from kvorum.base.key_range import prefix_end
 from kvorum.base.limits import AUDIT_SEARCH_LINES
 from kvorum.config.flags import BOOL, INT, STRING, Flag
 from kvorum.diagnosis import audit
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
@@ -36,9 +36,7 @@ def audit_options() -> list[Flag]:
 
 def run_audit(session: Session, words: Words, params: Params) -> None:
     """Print the lines, newest first, and name the members whose lines may be missing."""
-    form = session.printer.format
-    if form not in ("simple", "json"):
-        raise CtlError(EXIT_BAD_FEATURE, f"{form} not supported as output format")
+    form = session.require_format("simple", "json")
     if len(words) > 1:
         raise CtlError(EXIT_BAD_ARGUMENTS, "audit takes one key at most")
     if not 1 <= params["limit"] <= AUDIT_SEARCH_LINES:

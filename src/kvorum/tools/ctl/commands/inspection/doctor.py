@@ -5,13 +5,13 @@ import sys
 from collections.abc import Iterator
 
 from kvorum.base.golang import human_bytes
-from kvorum.client import Tls
 from kvorum.diagnosis.doctor.checks import Diagnosis, judge
 from kvorum.diagnosis.doctor.facts import gather
 from kvorum.diagnosis.releases import MemberRelease
 from kvorum.diagnosis.shell import Shell, with_variable
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import coloured
+from kvorum.tools.ctl.client import tls_of
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import Settings
@@ -21,15 +21,11 @@ def run_doctor(session: Session, words: Words, params: Params) -> None:
     """Print the report. The exit status is 1 if something needs action now."""
     if words:
         raise CtlError(EXIT_BAD_ARGUMENTS, "doctor takes no arguments")
-    form, settings = session.printer.format, session.settings
-    if form not in ("simple", "json"):
-        raise CtlError(EXIT_BAD_FEATURE, f"{form} not supported as output format")
-    client, tls = session.client, None
+    form, settings = session.require_format("simple", "json"), session.settings
+    client = session.client
     if not client.addresses:
         raise CtlError(EXIT_BAD_ARGUMENTS, f"no endpoint is valid{client.unreachable()}")
-    if settings.wants_tls and any(address.secured for address in client.addresses):
-        verify = not settings.insecure_skip_tls_verify
-        tls = Tls(settings.cacert, settings.cert, settings.key, settings.server_name, verify)
+    tls = tls_of(settings) if any(address.secured for address in client.addresses) else None
     client.allow_mixed_clusters()
     facts = client.run(gather(client.before_login(), client.addresses, tls))
     report = judge(facts, _shell(settings))

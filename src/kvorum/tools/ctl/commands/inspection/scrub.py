@@ -6,7 +6,7 @@ from typing import Any, Final
 from kvorum.diagnosis.doctor.findings import printable
 from kvorum.errors import UNIMPLEMENTED
 from kvorum.proto.scrub_pb2 import ScrubRequest, ScrubResponse
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.ctl.client import Client
@@ -23,12 +23,10 @@ def run_scrub(session: Session, words: Words, params: Params) -> None:
     """Scrub each endpoint. The exit status is 1 unless all are found intact."""
     if words:
         raise CtlError(EXIT_BAD_ARGUMENTS, "scrub takes no arguments")
-    printer = session.printer
-    if printer.format not in ("simple", "table", "json"):
-        raise CtlError(EXIT_BAD_FEATURE, f"{printer.format} not supported as output format")
+    form, printer = session.require_format("simple", "table", "json"), session.printer
     unstarted: set[int] = set()
     results = [_scrub(session, endpoint) for endpoint in cluster_endpoints(session, params, unstarted)]
-    if printer.format == "json":
+    if form == "json":
         printer.line(json.dumps(results))
     else:
         rows = [

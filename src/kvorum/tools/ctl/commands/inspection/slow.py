@@ -7,7 +7,7 @@ from kvorum.base.golang import quote
 from kvorum.base.utc import time_text
 from kvorum.config.flags import INT, Flag
 from kvorum.diagnosis.slow import STEPS, SlowRequest, SlowRequests, slow_requests
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
@@ -21,9 +21,7 @@ def run_slow(session: Session, words: Words, params: Params) -> None:
     """Print the newest slow requests, each with the time of its steps."""
     if words or params["limit"] < 0:
         raise CtlError(EXIT_BAD_ARGUMENTS, "slow takes no arguments, and --limit must be 0 or more")
-    form = session.printer.format
-    if form not in ("simple", "table", "json"):
-        raise CtlError(EXIT_BAD_FEATURE, f"{form} not supported as output format")
+    form = session.require_format("simple", "table", "json")
     client = session.client
     found = client.run(slow_requests(client.for_recipes(), client.locate()))
     shown = found.requests[: params["limit"] or None]

@@ -16,7 +16,7 @@ from kvorum.diagnosis import limits, other_data
 from kvorum.diagnosis.listing import Level, LevelRow
 from kvorum.diagnosis.readable import certificate_user, intersection, readable_parts
 from kvorum.diagnosis.space import Space, Survey, Usage, described, measure
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
@@ -137,8 +137,7 @@ def _checked(session: Session, words: Words) -> bytes:
     """Return the prefix. Raises CtlError for bad arguments."""
     if len(words) > 1:
         raise CtlError(EXIT_BAD_ARGUMENTS, f"more than one prefix: {' '.join(map(quote, words))}")
-    if session.printer.format not in ("simple", "json"):
-        raise CtlError(EXIT_BAD_FEATURE, f"{session.printer.format} not supported as output format")
+    session.require_format("simple", "json")
     return words[0] if words else b""
 
 

@@ -11,7 +11,7 @@ from kvorum.base.go_json import json_text
 from kvorum.base.golang import human_bytes, quote
 from kvorum.config.flags import BOOL, DURATION, INT, STRING, Flag
 from kvorum.diagnosis.top import COLUMNS, ORDERS, GroupLoad, Reports, ask_members, grouped
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
@@ -37,9 +37,7 @@ def top_options() -> list[Flag]:
 def run_top(session: Session, words: Words, params: Params) -> None:
     """Print the load. A terminal gets it again and again, until Ctrl+C."""
     by = _checked_columns(words, params)
-    form = session.printer.format
-    if form not in ("simple", "table", "json"):
-        raise CtlError(EXIT_BAD_FEATURE, f"{form} not supported as output format")
+    form = session.require_format("simple", "table", "json")
     refreshes = form != "json" and not params["once"] and bool(session.streams.columns())
     client = session.client.for_recipes()
 
