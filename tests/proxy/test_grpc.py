@@ -559,3 +559,15 @@ def test_no_header_runs_ahead_of_the_events_through_the_proxy_or_the_json_gatewa
         http.request("POST", "/v3/watch", MessageToJson(request))
         with http.getresponse() as lines:
             check(ParseDict(json.loads(line)["result"], pb.WatchResponse()) for line in lines)
+
+
+def test_each_serializable_read_is_a_miss_of_the_cache(start_member: StartMember, tmp_path: Path) -> None:
+    with (
+        grpc_proxy(kvorum(), tmp_path, start_member(kvorum()).endpoint) as address,
+        Client(address) as client,
+    ):
+        for serializable in (True, True, False):
+            client.range(b"key", serializable=serializable)
+        page = ask(f"http://{address}/proxy/metrics")[1].decode()
+        assert "etcd_grpc_proxy_cache_misses_total 2\n" in page
+        assert "etcd_grpc_proxy_cache_hits_total 0\n" in page

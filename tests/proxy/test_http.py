@@ -84,6 +84,7 @@ def test_a_dead_member_is_excluded_until_it_returns(kvorums: Cluster, tmp_path: 
         page = ask(f"{url}/metrics")[1].decode()
         assert 'etcd_proxy_handled_total{code="200",method="GET"} 12' in page
         assert 'etcd_proxy_requests_total{method="GET"} 12' in page
+        assert 'etcd_proxy_handling_duration_seconds_count{method="GET"} 12' in page
         victim.start()
         shown = f"{url}/v2/config/local/proxy"
         wait_until(lambda: victim.url in json.loads(ask(shown)[1])["endpoints"], "the member taken back")
@@ -96,6 +97,18 @@ def test_without_members_requests_fail(tmp_path: Path) -> None:
             503,
             {"message": "httpproxy: zero endpoints currently available"},
         )
+        page = ask(f"{url}/metrics")[1].decode()
+        assert 'etcd_proxy_dropped_total{method="GET",proxying_error="zero_endpoints"} 1' in page
+
+
+def test_the_read_timeout_ends_the_wait_for_a_silent_member(start_member, tmp_path: Path) -> None:
+    member = start_member(kvorum(), flags=["--enable-v2"])
+    flags = ("--proxy-read-timeout=1000", "--proxy-dial-timeout=20000", "--proxy-write-timeout=20000")
+    with http_proxy(kvorum(), tmp_path, member.initial_cluster, *flags) as url:
+        wait_until(functools.partial(serves, url), "the member behind the proxy")
+        member.pause()
+        assert ask(f"{url}/v2/keys/", timeout=15)[0] == 502
+        member.resume()
 
 
 def test_a_proxy_finds_its_cluster_in_the_file_that_it_wrote(kvorums: Cluster, tmp_path: Path) -> None:

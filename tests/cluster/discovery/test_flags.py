@@ -111,3 +111,14 @@ def test_a_watch_response_that_cannot_be_parsed_counts_as_an_unavailable_service
     grpc.stream("/etcdserverpb.Watch/Watch", answer)
     with serving(grpc=grpc) as server, pytest.raises(UnavailableError, match="failed to unmarshal"):
         asyncio.run(wait(server.port))
+
+
+def test_the_timeouts_of_connections_to_the_registry() -> None:
+    flags = (
+        "--discovery-dial-timeout=3s",
+        "--discovery-keepalive-time=40s",
+        "--discovery-keepalive-timeout=7s",
+    )
+    config = load(["--discovery-token=t", "--discovery-endpoints=127.0.0.1:1", *flags], {}, Logger([]))
+    found = settings_of(config).connection
+    assert (found.connect_seconds, found.keepalive_seconds, found.keepalive_timeout_seconds) == (3, 40, 7)

@@ -13,6 +13,7 @@ from kvorum.base import limits
 from kvorum.base.golang import human_bytes
 from kvorum.cluster.peer.codec import frame, frame_parts
 from kvorum.raft.types import MSG_SNAP, MSG_VOTE, ConfState, Message, Snapshot, SnapshotMetadata
+from kvorum.telemetry.metrics import Metrics
 from tests.cluster.peer.fake_member import FakeMember, Pieces
 from tests.cluster.peer.test_transport import A, B, Run, pair, run, vote
 
@@ -91,6 +92,9 @@ def test_a_sender_that_fails_leaves_nothing(run: Run, fault: str) -> None:
             assert not b.databases
             assert b.transport.metrics.snapshot_receive_failures["a"] == 1
             assert a.transport.metrics.snapshots_sending["b"] == 0
+            page = Metrics()
+            a.transport.metrics.bind(page)
+            assert b'etcd_network_snapshot_send_failures{To="b"} 1\n' in page.render()
             # the next one is accepted
             a.outgoing = Pieces(SNAPSHOT, pieces)
             a.transport.send([ASKED])

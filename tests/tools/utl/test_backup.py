@@ -112,7 +112,8 @@ def test_a_member_continues_from_a_backup(
     backup: tuple[Path, int], tmp_path: Path, kvorumutl: Run, connect: Callable[[Member], Client]
 ) -> None:
     with not_started(tmp_path, kvorum()) as (member,):
-        done = kvorumutl("snapshot", "restore", backup[0], *flags_of(member), LIKE_ETCD)
+        ignored = "--initial-memory-map-size=1"
+        done = kvorumutl("snapshot", "restore", backup[0], *flags_of(member), LIKE_ETCD, ignored)
         assert done.status == 0, done.stderr
         assert kvorumutl("verify", member.data_dir).status == 0
         client = connect(member.start())

@@ -1,12 +1,16 @@
 """``make-mirror`` copies as etcdctl's does, and continues after a member was away."""
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+from kvorum import client as python
 from kvorum.proto import rpc_pb2 as pb
 from tests.support import process
+from tests.support.certificates import Authority
 from tests.support.client import Client
+from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, serving
 from tests.support.waiting import wait_until
 from tests.tools.ctl.conftest import Run
@@ -117,3 +121,25 @@ def test_a_new_run_deletes_keys_only_on_request(members: list[Member], kvorumctl
             assert mirror.process.wait(120) == 1
             assert mirror.process.stderr is not None
             assert b'has lost the last change of "copy/b"' in mirror.process.stderr.read()
+
+
+def test_a_destination_with_tls_and_a_password(members: list[Member], tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    own, mirror = authority.issue("own"), authority.issue("mirror")
+    flags = (f"--cert-file={own.cert}", f"--key-file={own.key}", f"--trusted-ca-file={authority.path}")
+    tls = python.Tls(str(authority.path), str(mirror.cert), str(mirror.key))
+    with Member(process.kvorum(), tmp_path / "secure.etcd", flags=flags, client_scheme="https") as secure:
+        ctl = Etcdctl(secure.url, *authority.ctl_flags(mirror))
+        ctl.run("user", "add", "root:secret")
+        ctl.run("user", "grant-role", "root", "root")
+        ctl.run("auth", "enable")
+        with Client(members[0].endpoint) as source:
+            source.put(b"secure/key", b"value")
+        words = (
+            "make-mirror", "--prefix=secure/", "--dest-insecure-transport=false", "--dest-user=root",
+            "--dest-password=secret", f"--dest-cacert={authority.path}", f"--dest-cert={mirror.cert}",
+            f"--dest-key={mirror.key}", secure.endpoint,
+        )  # fmt: skip
+        target = python.Client(secure.url, user="root", password="secret", tls=tls)
+        with target, Waiting("kvorumctl", members[0], *words):
+            assert wait_until(lambda: target.get("secure/key")).value == b"value"
