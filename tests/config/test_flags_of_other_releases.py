@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.config.feature_gates import FeatureGates
-from kvorum.config.settings import ConfigError
+from kvorum.config.flags import FlagError
 from tests.config.test_config import read
 
 
@@ -68,5 +68,5 @@ def test_a_flag_without_effect_is_accepted(flag: str) -> None:
     ],
 )
 def test_a_removed_flag_names_its_successor(flag: str, successor: str) -> None:
-    with pytest.raises(ConfigError, match=successor):
+    with pytest.raises(FlagError, match=successor):
         read(flag).validate()

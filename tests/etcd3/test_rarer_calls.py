@@ -24,6 +24,14 @@ def test_sorted_responses(client):
     assert [one.key for one in some.kvs] == [b"c", b"b"]
 
 
+def test_a_comparison_of_a_range_and_a_put_with_the_former_value(client):
+    client.put("a", "same")
+    client.put("b", "other")
+    put = transactions.Put("a", "new", prev_kv=True)
+    succeeded, (result,) = client.transaction([transactions.Value("a", range_end="c") == "same"], [], [put])
+    assert (succeeded, result.response_put.prev_kv.value) == (False, b"same")
+
+
 def test_the_information_about_a_lease(client):
     lease = client.lease(600)
     assert client.put_if_not_exists("key", "value", lease=lease)

@@ -3,7 +3,6 @@
 Each hint is empty or begins with a semicolon, so that it can follow the error text of etcd.
 """
 
-import json
 import unicodedata
 from collections.abc import Iterable
 from typing import Final
@@ -43,6 +42,8 @@ def flag_hint(typed: str, names: Iterable[str]) -> str:
 
 def yaml_hint(data: bytes) -> str:
     """Return a hint if a YAML file has an invisible character outside its comments."""
+    import json  # imported late, because kvorumctl does not need it
+
     for number, line in enumerate(data.decode(json.detect_encoding(data), "replace").split("\n"), 1):
         if found := invisible_character(f" {line}".partition(" #")[0]):
             return f"; line {number} contains {found}"

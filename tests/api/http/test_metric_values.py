@@ -3,6 +3,7 @@
 import platform
 import re
 import time
+from collections.abc import Iterator
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
@@ -15,7 +16,7 @@ from kvorum.client import Client, Put
 from kvorum.proto import rpc_pb2 as pb
 from tests.proxy.support import ask
 from tests.support import process
-from tests.support.cluster import forming
+from tests.support.cluster import Cluster, forming
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 from tests.system.search.differential.test_monitoring import scrape
@@ -43,6 +44,14 @@ def wait_values(member: Member, expected: dict[str, float], above_zero: str = ""
 @pytest.fixture
 def member(start_member) -> Member:
     return start_member(process.kvorum(), flags=["--enable-v2"])
+
+
+@pytest.fixture(scope="module")
+def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Two members, because a member that is alone refuses all peers, and sends no heartbeats."""
+    flags = ("--heartbeat-interval=10", "--election-timeout=3000")
+    with forming(tmp_path_factory.mktemp("pair"), [process.kvorum()] * 2, flags) as cluster:
+        yield cluster
 
 
 def test_keys_leases_and_watches(member: Member) -> None:
@@ -179,13 +188,10 @@ def test_a_learner_that_catches_up_from_a_snapshot(tmp_path: Path) -> None:
         wait_values(learner, {"etcd_network_snapshot_receive_inflights_total": 0}, above_zero)
 
 
-def test_invalid_requests_of_peers(member: Member, connect) -> None:
-    status = connect(member).status()
-    headers = {
-        "X-Etcd-Cluster-ID": f"{status.header.cluster_id:x}",
-        "X-Server-Version": status.version,
-        "X-Min-Cluster-Version": "3.0.0",
-    }
+def test_invalid_requests_of_peers(pair: Cluster) -> None:
+    member = pair.members[0]
+    status = pair.client(member).status()
+    headers = {"X-Etcd-Cluster-ID": f"{status.header.cluster_id:x}", "X-Server-Version": status.version}
     assert ask(f"{member.peer_url}/raft/snapshot")[0] == 405
     with closing(HTTPConnection("127.0.0.1", member.peer_port, timeout=60)) as connection:
         connection.request("POST", "/raft", b"\xff", headers)
@@ -194,17 +200,15 @@ def test_invalid_requests_of_peers(member: Member, connect) -> None:
     wait_values(member, exact)
 
 
-def test_a_late_heartbeat(tmp_path: Path) -> None:
-    flags = ("--heartbeat-interval=10", "--election-timeout=3000")
-    with forming(tmp_path, [process.kvorum()] * 2, flags) as cluster:
-        leader, (follower,) = cluster.wait_leader(), cluster.followers()
-        before = scrape(leader)["etcd_server_heartbeat_send_failures_total"]
+def test_a_late_heartbeat(pair: Cluster) -> None:
+    leader, (follower,) = pair.wait_leader(), pair.followers()
+    before = scrape(leader)["etcd_server_heartbeat_send_failures_total"]
 
-        def is_counted() -> bool:
-            leader.pause()
-            for _ in range(10):  # these take longer than two heartbeats
-                scrape(follower)
-            leader.resume()
-            return scrape(leader)["etcd_server_heartbeat_send_failures_total"] > before
+    def is_counted() -> bool:
+        leader.pause()
+        for _ in range(10):  # these take longer than two heartbeats
+            scrape(follower)
+        leader.resume()
+        return scrape(leader)["etcd_server_heartbeat_send_failures_total"] > before
 
-        wait_until(is_counted, "a late heartbeat")
+    wait_until(is_counted, "a late heartbeat")
