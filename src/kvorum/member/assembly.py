@@ -350,7 +350,7 @@ class _Parts:
             timers=self._host.timers,
             log=self._log,
             next_id=self._host.ids.next,
-            unix_time=time.time,
+            unix_time=lambda: self._host.wall_clock() / 1e9,
             timeout_seconds=self._options.request_timeout_seconds,
             strict=self._options.strict_reconfig_check,
         )
