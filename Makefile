@@ -296,10 +296,10 @@ seeds = --seeds $$(($(SEED) + 0))..$$(($(SEED) + $(1) - 1))
 sim: sim-seeds sim-model ## sim-seeds and sim-model
 
 sim-seeds: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with faults, and 600 with failing disks or an operator
-	$(BIN)/python -m kvorum.sim $(call seeds,1000) --processes 2
-	$(BIN)/python -m kvorum.sim $(call seeds,10) --set link_bytes_per_second=125000 --processes 2
-	$(BIN)/python -m kvorum.sim --repair $(call seeds,200) --processes 2
-	$(BIN)/python -m kvorum.sim --defaults $(call seeds,200) --processes 2
+	$(BIN)/python -m tests.sim $(call seeds,1000) --processes 2
+	$(BIN)/python -m tests.sim $(call seeds,10) --set link_bytes_per_second=125000 --processes 2
+	$(BIN)/python -m tests.sim --repair $(call seeds,200) --processes 2
+	$(BIN)/python -m tests.sim --defaults $(call seeds,200) --processes 2
 	$(BIN)/python -m tests.sim.operator $(call seeds,100) --processes 2
 	$(BIN)/python -m tests.sim.operator --paired $(call seeds,100) --processes 2
 

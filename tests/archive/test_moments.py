@@ -15,7 +15,7 @@ from kvorum.archive.restore import moments
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import LeaseGrantRequest, PutRequest
 from kvorum.raft.types import Entry
-from kvorum.sim.platform.archive_store import SimulatedStore
+from tests.sim.storms.platform.archive_store import SimulatedStore
 
 START = 1_700_000_000
 HOUR = 3600

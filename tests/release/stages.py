@@ -91,7 +91,7 @@ LONG_RUNS = (
 )
 """The part of the search that cannot be cut into turns. Each runs to its end, when ``--only`` names it."""
 
-_SIM = ".venv/bin/python -m kvorum.sim --processes 2 --seeds {seed}..{last}"
+_SIM = ".venv/bin/python -m tests.sim --processes 2 --seeds {seed}..{last}"
 _OPERATOR = ".venv/bin/python -m tests.sim.operator --processes 2 --seeds {seed}..{last}"
 _PERMISSIONS = ".venv/bin/python -m tests.system.search.differential.auth --permissions --seeds {seed}-{last}"
 

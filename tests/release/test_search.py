@@ -50,9 +50,9 @@ def test_a_finding_is_printed_and_kept_and_the_search_goes_on(root, capsys, inte
 
 
 def test_a_finding_names_the_one_seed_that_its_suite_reports(root, capsys):
-    turn = Turn("batch", "echo '  replay: python -m kvorum.sim --seed 7'; false")
+    turn = Turn("batch", "echo '  replay: python -m tests.sim --seed 7'; false")
     assert search([turn], root, minutes=10, seed=1) == 1
-    assert capsys.readouterr().out.endswith("\n.venv/bin/python -m kvorum.sim --seed 7\n")
+    assert capsys.readouterr().out.endswith("\n.venv/bin/python -m tests.sim --seed 7\n")
 
 
 def test_a_suite_that_cannot_run_fails_the_search_but_stops_no_other(root, capsys):

@@ -1,6 +1,6 @@
 """The simulator with everything changed that must not influence a run: clocks, and the order of sets.
 
-``python -m tests.sim.elsewhere --seed N`` takes the arguments of ``python -m kvorum.sim``.
+``python -m tests.sim.elsewhere --seed N`` takes the arguments of ``python -m tests.sim``.
 """
 
 import asyncio
@@ -11,6 +11,7 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Final
 
+_PACKAGES: Final = ("kvorum.", "tests.sim.storms.")
 CLOCK_RATE: Final = 1000
 """The clocks run faster, so that limits on real time are reached during a run."""
 
@@ -35,15 +36,17 @@ def _change_hashes() -> None:
         return id(self) * factor % (1 << 61)
 
     asyncio.Task = type("Task", (asyncio.Task,), {"__hash__": other_hash})  # type: ignore[assignment, misc]
-    import_module("kvorum.sim.cli")
-    modules = [module for name, module in sys.modules.items() if name.startswith("kvorum.")]
+    import_module("tests.sim.storms.command")
+    modules = [module for name, module in sys.modules.items() if name.startswith(_PACKAGES)]
     by_address = vars(object)["__hash__"]
     for found in {each for module in modules for each in vars(module).values() if isinstance(each, type)}:
-        if found.__module__.startswith("kvorum.") and found.__hash__ is by_address:
+        if found.__module__.startswith(_PACKAGES) and found.__hash__ is by_address:
             found.__hash__ = other_hash  # type: ignore[method-assign, assignment]
 
 
 if __name__ == "__main__":
     _change_clocks()  # before the imports of the product, which keep references to clocks
     _change_hashes()
-    sys.exit(import_module("kvorum.sim.cli").main(sys.argv[1:]))
+    sys.exit(
+        import_module("kvorum.sim.cli").main(sys.argv[1:], import_module("tests.sim.storms.command").STORMS)
+    )

@@ -11,9 +11,9 @@ import random
 import pytest
 
 from kvorum.proto.rpc_pb2 import PutRequest
-from kvorum.sim.clients.kv import SimulatedClient
-from kvorum.sim.profile import Profile
-from kvorum.sim.run import run
+from tests.sim.storms.clients.kv import StormClient
+from tests.sim.storms.profile import StormProfile
+from tests.sim.storms.run import run
 from tests.support.simulated import leader_of, simulate
 
 pytestmark = pytest.mark.long
@@ -27,7 +27,7 @@ IDEAL_SECONDS = MISSING_BYTES / BYTES_PER_SECOND
 async def miss_writes(cluster, leader, follower, absence):
     """Write while a follower is away, for longer than its connections last. Then bring it back."""
     dice = random.Random(1)
-    client = SimulatedClient(cluster, "writer", dice)
+    client = StormClient(cluster, "writer", dice)
     if absence == "partition":
         for other in cluster.members:
             cluster.network.cuts |= {(follower.id, other.id), (other.id, follower.id)}
@@ -77,7 +77,7 @@ def test_a_follower_gets_its_missing_entries_once(tmp_path, absence, streams, lo
 
 @pytest.mark.parametrize("streams", [False, True])
 def test_a_storm_on_slow_links(streams):
-    profile = Profile(
+    profile = StormProfile(
         link_bytes_per_second=50_000,
         streams=streams,
         seconds=10.0,

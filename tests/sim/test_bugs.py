@@ -2,10 +2,11 @@
 
 import pytest
 
-from kvorum.sim.cli import STORMS
-from kvorum.sim.profile import Profile
-from kvorum.sim.run import run
+from kvorum.sim.cli import SIMULATOR, SimulatorCommand
 from tests.sim.operator.run import OPERATOR
+from tests.sim.storms.command import STORMS
+from tests.sim.storms.profile import StormProfile
+from tests.sim.storms.run import run
 
 pytestmark = pytest.mark.long
 
@@ -71,7 +72,20 @@ IN_THE_GATE = {"skip-fsync", "vote-twice", "watch-gap", "serve-after-removal"}
 )
 @pytest.mark.interpreted
 def test_a_bug_is_found(name: str) -> None:
-    bug, command = BUGS[name], OPERATOR if name in OPERATOR.bugs else STORMS
+    _find(name, OPERATOR if name in OPERATOR.bugs else STORMS)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(name, marks=[] if name in IN_THE_GATE else [pytest.mark.slow]) for name in SIMULATOR.bugs],
+)
+@pytest.mark.interpreted
+def test_the_simulator_of_the_package_finds_its_bugs(name: str) -> None:
+    _find(name, SIMULATOR)
+
+
+def _find(name: str, command: SimulatorCommand) -> None:
+    bug = command.bugs[name]
     found = []
     first = FIRST_SEEDS.get(name, 1)
     for seed in sorted(range(1, bug.within + 1), key=lambda seed: seed != first):
@@ -83,7 +97,7 @@ def test_a_bug_is_found(name: str) -> None:
 
 
 def test_an_exception_in_a_client_fails_the_run() -> None:
-    verdict = run(1, Profile(users=True, users_seconds="never", seconds=2.0))  # type: ignore[arg-type]
+    verdict = run(1, StormProfile(users=True, users_seconds="never", seconds=2.0))  # type: ignore[arg-type]
     assert (verdict.checker, "TypeError" in verdict.what) == ("program", True)
 
 

@@ -6,7 +6,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from kvorum.sim.faults.memory import Memory
 from kvorum.sim.platform.loop import SimulatedLoop
 from kvorum.sim.platform.process import Process
 
@@ -14,12 +13,6 @@ pytestmark = pytest.mark.long
 
 
 class FakeEnvironment:
-    def __init__(self) -> None:
-        self.memory = Memory(lambda _: None)
-
-    def fail(self, error: BaseException) -> None:
-        raise error
-
     async def dial(
         self, process: Process, factory: Callable[[], asyncio.Protocol], host: str
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:

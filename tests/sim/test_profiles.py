@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.platform.loop import SimulatedLoop
-from kvorum.sim.profile import Profile
+from tests.sim.storms.cluster import StormCluster
+from tests.sim.storms.profile import StormProfile
 
 pytestmark = pytest.mark.long
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.long
 def test_colliding_ids_share_their_low_bits(tmp_path: Path) -> None:
     """All members that a run can have, founders and later ones, share the low 16 bits of their IDs."""
     loop = SimulatedLoop(lambda error: None)
-    cluster = SimulatedCluster(Profile(members=5, colliding_ids=True), random.Random(1), str(tmp_path), loop)
+    cluster = StormCluster(StormProfile(members=5, colliding_ids=True), random.Random(1), str(tmp_path), loop)
     cluster.create()
     while len(cluster.members) < 9:
         cluster.new_member(is_learner=False)

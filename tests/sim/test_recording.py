@@ -7,16 +7,17 @@ import pytest
 
 from kvorum.console.calls import Answer
 from kvorum.sim.bugs.injected_bugs import BUGS
-from kvorum.sim.profile import Profile
 from kvorum.sim.recording import RunRecorder
-from kvorum.sim.run import Run, Verdict, run
+from kvorum.sim.run import Verdict
+from tests.sim.storms.profile import StormProfile
+from tests.sim.storms.run import StormRun, run
 
 pytestmark = pytest.mark.long
 
 
-def recorded(seed: int, profile: Profile) -> tuple[Verdict, list[Answer]]:
+def recorded(seed: int, profile: StormProfile) -> tuple[Verdict, list[Answer]]:
     events: list[Answer] = []
-    running = Run(seed, profile, None)
+    running = StormRun(seed, profile, None)
     recorder = RunRecorder(running.cluster, events.extend)
     recorder.finish(verdict := running.verdict())
     return verdict, events
@@ -26,7 +27,7 @@ def recorded(seed: int, profile: Profile) -> tuple[Verdict, list[Answer]]:
 @pytest.mark.parametrize("streams", [False, True])
 def test_a_recording_does_not_change_the_run(streams: bool) -> None:
     """The fault no_memory counts the calls of functions, and the recorder calls some of them."""
-    profile = Profile(
+    profile = StormProfile(
         seconds=5.0, faults=("no_memory",), fault_seconds=0.1, fault_lasts=0.1, leases=0, streams=streams
     )
     assert recorded(1, profile)[0] == run(1, profile)
@@ -34,7 +35,7 @@ def test_a_recording_does_not_change_the_run(streams: bool) -> None:
 
 def test_a_recording_has_all_messages_leaders_and_faults() -> None:
     faults = "kill", "pause", "isolate", "stall"
-    verdict, events = recorded(1, Profile(seconds=8.0, faults=faults, fault_seconds=0.2, leases=0))
+    verdict, events = recorded(1, StormProfile(seconds=8.0, faults=faults, fault_seconds=0.2, leases=0))
     states = [event["state"] for event in events if "state" in event]
     cuts = [event["cuts"] for event in events if "cuts" in event]
     assert sum(len(event.get("sent", ())) for event in events) == verdict.messages
@@ -45,7 +46,7 @@ def test_a_recording_has_all_messages_leaders_and_faults() -> None:
 
 
 def test_an_entry_is_shown_on_disk_before_its_acknowledgement() -> None:
-    events = recorded(1, Profile(seconds=2.0, leases=0))[1]
+    events = recorded(1, StormProfile(seconds=2.0, leases=0))[1]
     stored = {}
     for event in events:
         if "state" in event:

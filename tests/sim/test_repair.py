@@ -10,23 +10,24 @@ import pytest
 
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.sim import cli
-from kvorum.sim.clients.kv import SimulatedClient
-from kvorum.sim.cluster import SimulatedCluster
-from kvorum.sim.member import SimulatedMember
-from kvorum.sim.profile import Profile, draw_repair
-from kvorum.sim.run import Run, run
-from kvorum.sim.trace import HistoryLostError
+from tests.sim.storms.checkers.lost_data import HistoryLostError
+from tests.sim.storms.clients.kv import StormClient
+from tests.sim.storms.cluster import StormCluster
+from tests.sim.storms.command import STORMS
+from tests.sim.storms.member import StormMember
+from tests.sim.storms.profile import StormProfile, draw_repair
+from tests.sim.storms.run import StormRun, run
 
 pytestmark = pytest.mark.long
 
-CALM = Profile(
+CALM = StormProfile(
     self_repair=True, streams=True, seconds=10.0, clients=1, readers=0, watchers=0, leases=0,
     think_seconds=0.3, patience_seconds=0.5, fault_lasts=0.1,
 )  # fmt: skip
 FOUNDED_SECONDS = 4.0
 
 
-def _trace(seed: int, profile: Profile) -> str:
+def _trace(seed: int, profile: StormProfile) -> str:
     lines: list[str] = []
     verdict = run(seed, profile, echo=lines.append)
     assert not verdict.checker, verdict.what
@@ -34,11 +35,11 @@ def _trace(seed: int, profile: Profile) -> str:
 
 
 def _tell(
-    story: Callable[[SimulatedCluster], Awaitable[None]], step: str, *, power: bool = False, **changes: object
+    story: Callable[[StormCluster], Awaitable[None]], step: str, *, power: bool = False, **changes: object
 ) -> str:
     """Begin a story in a founded cluster, and crash the first member that reaches a failpoint."""
     lines: list[str] = []
-    one = Run(1, replace(CALM, **changes), lines.append)
+    one = StormRun(1, replace(CALM, **changes), lines.append)
     cluster, steps = one.cluster, [step]
 
     def crash(name: str) -> None:
@@ -60,11 +61,11 @@ def _tell(
     return "\n".join(lines)
 
 
-def _followers(cluster: SimulatedCluster) -> list[SimulatedMember]:
+def _followers(cluster: StormCluster) -> list[StormMember]:
     return [member for member in cluster.members if member is not cluster.leader()]
 
 
-def _lose_log(cluster: SimulatedCluster, member: SimulatedMember) -> None:
+def _lose_log(cluster: StormCluster, member: StormMember) -> None:
     cluster.repair_checker.harmed.add(member.id)
     cluster.crashed(member, power=False)
     member.volume.wipe(str(member.config.wal_path))
@@ -72,7 +73,7 @@ def _lose_log(cluster: SimulatedCluster, member: SimulatedMember) -> None:
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (2, 3, 4))])
 def test_a_storm(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
-    assert cli.main(["--repair", "--seed", str(seed)]) == 0, capsys.readouterr().out
+    assert cli.main(["--repair", "--seed", str(seed)], STORMS) == 0, capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
@@ -101,7 +102,7 @@ def test_two_emptied_default_members_wait_for_a_forced_start_whose_flag_is_then_
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (4, 14, 30))])
 def test_a_storm_among_default_members(seed: int, capsys: pytest.CaptureFixture[str]) -> None:
-    assert cli.main(["--defaults", "--seed", str(seed)]) == 0, capsys.readouterr().out
+    assert cli.main(["--defaults", "--seed", str(seed)], STORMS) == 0, capsys.readouterr().out
 
 
 @pytest.mark.slow
@@ -109,7 +110,7 @@ def test_a_storm_among_default_members(seed: int, capsys: pytest.CaptureFixture[
     "seed", [929294425, 929294515], ids=["a twin joins after a removal", "a member has only .snap files"]
 )
 def test_the_checkers_accept_a_rare_but_correct_run(seed, capsys):
-    assert cli.main(["--repair", "--seed", str(seed)]) == 0, capsys.readouterr().out
+    assert cli.main(["--repair", "--seed", str(seed)], STORMS) == 0, capsys.readouterr().out
 
 
 @pytest.mark.slow
@@ -146,7 +147,7 @@ def test_one_forced_start_is_enough_after_the_loss_of_a_majority() -> None:
 )
 def test_a_rollback_without_a_trace_needs_other_members(role: str, is_apart: bool, checker: str) -> None:
     """To lose its last moment safely, a follower needs its leader, and a leader a majority of others."""
-    one = Run(1, CALM, None)
+    one = StormRun(1, CALM, None)
     cluster = one.cluster
 
     async def story() -> None:
@@ -154,7 +155,7 @@ def test_a_rollback_without_a_trace_needs_other_members(role: str, is_apart: boo
         leader, follower = cluster.leader(), _followers(cluster)[0]
         member, absent = (leader, follower) if role == "leader" else (follower, leader)
         copy = member.volume.copy()
-        await SimulatedClient(cluster, "last", random.Random(1)).do("put", PutRequest(key=b"k00"), member)
+        await StormClient(cluster, "last", random.Random(1)).do("put", PutRequest(key=b"k00"), member)
         await asyncio.sleep(0.01)
         cluster.repair_checker.harmed.add(member.id)
         cluster.crashed(member, power=False)
@@ -170,7 +171,7 @@ def test_a_rollback_without_a_trace_needs_other_members(role: str, is_apart: boo
 
 def test_a_damaged_identity_does_not_hide_a_copy() -> None:
     lines: list[str] = []
-    one = Run(1, replace(CALM, seconds=6.0), lines.append)
+    one = StormRun(1, replace(CALM, seconds=6.0), lines.append)
     cluster = one.cluster
 
     async def story() -> None:
@@ -188,7 +189,7 @@ def test_a_damaged_identity_does_not_hide_a_copy() -> None:
 
 @pytest.mark.slow
 def test_a_new_leader_takes_out_no_member_while_another_one_is_between_its_ids() -> None:
-    async def story(cluster: SimulatedCluster) -> None:
+    async def story(cluster: StormCluster) -> None:
         first, second = _followers(cluster)[:2]
         _lose_log(cluster, first)
         while first.id not in cluster.repair_checker.removed:  # noqa: ASYNC110 - the time is simulated
@@ -206,7 +207,7 @@ def test_a_new_leader_takes_out_no_member_while_another_one_is_between_its_ids()
 def test_a_repair_that_is_interrupted_counts_once(step: str) -> None:
     counts = []
 
-    async def story(cluster: SimulatedCluster) -> None:
+    async def story(cluster: StormCluster) -> None:
         member = _followers(cluster)[0]
         _lose_log(cluster, member)
         await asyncio.sleep(4.0)
@@ -217,7 +218,7 @@ def test_a_repair_that_is_interrupted_counts_once(step: str) -> None:
 
 
 def test_a_member_does_not_wait_for_the_response_of_a_leader_that_has_lost_its_power() -> None:
-    async def story(cluster: SimulatedCluster) -> None:
+    async def story(cluster: StormCluster) -> None:
         _lose_log(cluster, _followers(cluster)[0])
 
     trace = _tell(story, "repair_before_addition", power=True)
@@ -226,7 +227,7 @@ def test_a_member_does_not_wait_for_the_response_of_a_leader_that_has_lost_its_p
 
 def test_the_log_of_a_harmed_member_counts_while_it_is_down() -> None:
     """Otherwise a recovery that has not waited for this member would pass as a loss of all copies."""
-    storm = Run(1, replace(CALM, seconds=5.0), None)
+    storm = StormRun(1, replace(CALM, seconds=5.0), None)
     cluster, checker = storm.cluster, storm.cluster.raft_checker
 
     async def story() -> None:

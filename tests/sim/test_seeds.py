@@ -8,8 +8,10 @@ import sys
 import pytest
 
 from kvorum.sim import cli
-from kvorum.sim.profile import Profile, adjusted, draw
-from kvorum.sim.run import run
+from kvorum.sim.profile import adjusted
+from tests.sim.storms.command import STORMS
+from tests.sim.storms.profile import StormProfile, draw
+from tests.sim.storms.run import run
 
 pytestmark = pytest.mark.long
 
@@ -25,15 +27,22 @@ def test_a_storm_of_long_requests() -> None:
 @pytest.mark.parametrize("seed", range(1, 6))
 def test_a_storm(seed: int) -> None:
     verdict = run(seed)
-    assert not verdict.checker, f"python -m kvorum.sim --seed {seed} --verbose\n{verdict.what}"
+    assert not verdict.checker, f"python -m tests.sim --seed {seed} --verbose\n{verdict.what}"
     assert verdict.operations
+    assert verdict.entries
+
+
+@pytest.mark.parametrize("seed", [1, 7])
+def test_a_storm_of_the_package(seed: int) -> None:
+    verdict = cli.SIMULATOR.run(seed, None, {})
+    assert not verdict.checker, f"python -m kvorum.sim --seed {seed} --verbose\n{verdict.what}"
     assert verdict.entries
 
 
 @pytest.mark.slow
 def test_a_storm_with_automatic_maintenance() -> None:
     """No fault ends a term here, so the second one comes from the member with the highest priority."""
-    profile = Profile(care=True, streams=True, seconds=10.0, think_seconds=0.2, faults=("add",))
+    profile = StormProfile(care=True, streams=True, seconds=10.0, think_seconds=0.2, faults=("add",))
     verdict = run(1, profile)
     assert not verdict.checker, verdict.what
     assert verdict.terms > 1
@@ -46,7 +55,9 @@ def test_a_storm_with_an_archive() -> None:
     In some storms, no time has a single answer, and each change of the uploads gives a seed
     another storm. So the test continues until the search by time has answered despite a step.
     """
-    profile = Profile(archive=True, think_seconds=0.4, watchers=0, faults=("kill", "stop"), fault_seconds=3.0)
+    profile = StormProfile(
+        archive=True, think_seconds=0.4, watchers=0, faults=("kill", "stop"), fault_seconds=3.0
+    )
     answered = r"the clock of m. steps.*archive: [1-9]\d* of 20 times were found"
     for seed in range(10, 20):
         lines: list[str] = []
@@ -75,7 +86,7 @@ def test_a_rare_storm(seed):
 @pytest.mark.slow
 def test_a_storm_with_many_faults() -> None:
     """This storm takes longest, so it must have had several terms and restarts."""
-    profile = adjusted(Profile(), {"members": 5, "faults": draw(3).faults, "snapshot_count": 15})
+    profile = adjusted(StormProfile(), {"members": 5, "faults": draw(3).faults, "snapshot_count": 15})
     verdict = run(1000, profile)
     assert not verdict.checker, verdict.what
     assert verdict.terms > 1
@@ -100,22 +111,22 @@ def test_the_same_seed_gives_the_same_trace() -> None:
     short = {"seconds": 5.0}
     here = run(3, adjusted(draw(3), short)).digest
     assert run(3, adjusted(draw(3), short)).digest == here
-    assert _trace_of(3, "kvorum.sim") == _trace_of(3, "tests.sim.elsewhere") == here
+    assert _trace_of(3, "tests.sim") == _trace_of(3, "tests.sim.elsewhere") == here
     assert run(2, adjusted(draw(2), short)).digest != here
 
 
 @pytest.mark.interpreted
 def test_a_failed_seed_prints_the_command_to_replay_it(capsys: pytest.CaptureFixture[str]) -> None:
-    assert cli.main(["--seed", "1", "--bug", "skip-fsync", "--set", "members=3"]) == 1
+    assert cli.main(["--seed", "1", "--bug", "skip-fsync", "--set", "members=3"], STORMS) == 1
     printed = capsys.readouterr().out
     assert "persist-before-send" in printed
-    assert "replay: python -m kvorum.sim --seed 1 --bug skip-fsync --set members=3 --verbose" in printed
+    assert "replay: python -m tests.sim --seed 1 --bug skip-fsync --set members=3 --verbose" in printed
     assert "started: term" in printed
 
 
 def test_many_seeds_print_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
     calm = ["--set", "faults=", "--set", "seconds=1", "--set", "leases=0"]
-    assert cli.main(["--seeds", "1..2", *calm]) == 0
+    assert cli.main(["--seeds", "1..2", *calm], STORMS) == 0
     assert "2 seeds, 0 failed" in capsys.readouterr().out
-    assert cli.main(["--seeds", "1..2", "--set", "colour=red"]) == 2
+    assert cli.main(["--seeds", "1..2", "--set", "colour=red"], STORMS) == 2
     assert "a profile has no colour" in capsys.readouterr().err

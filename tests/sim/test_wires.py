@@ -6,15 +6,15 @@ from pathlib import Path
 import pytest
 
 from kvorum.net.http1.client import HttpClient
-from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.peers import connect_to_member
+from tests.sim.storms.cluster import StormCluster
 from tests.support.simulated import simulate
 
 pytestmark = pytest.mark.long
 
 
 def test_a_request_waits_while_its_link_is_cut(tmp_path: Path) -> None:
-    async def scenario(cluster: SimulatedCluster) -> None:
+    async def scenario(cluster: StormCluster) -> None:
         caller, other = cluster.members[:2]
         links = {(caller.id, other.id), (other.id, caller.id)}
         url = other.config.advertise_peer_urls[0]
@@ -39,7 +39,7 @@ def test_a_request_waits_while_its_link_is_cut(tmp_path: Path) -> None:
 def test_a_connection_to_a_dead_member(tmp_path: Path, power: bool) -> None:
     """The caller notices a killed process at once, and a machine without power after its timeout."""
 
-    async def scenario(cluster: SimulatedCluster) -> None:
+    async def scenario(cluster: StormCluster) -> None:
         caller, other = cluster.members[:2]
         url = other.config.advertise_peer_urls[0]
 
@@ -63,7 +63,7 @@ def test_a_connection_to_a_dead_member(tmp_path: Path, power: bool) -> None:
 def test_a_caller_that_gives_up_while_the_other_process_is_paused(tmp_path: Path) -> None:
     """The other process gets the connection when it goes on, and then notices that it is lost."""
 
-    async def scenario(cluster: SimulatedCluster) -> None:
+    async def scenario(cluster: StormCluster) -> None:
         caller, other = cluster.members[:2]
         process = other.require().process
 

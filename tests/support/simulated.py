@@ -8,13 +8,13 @@ from typing import Any, Final, TypeAlias
 
 from google.protobuf.message import Message
 
-from kvorum.sim.cluster import SimulatedCluster
-from kvorum.sim.member import SimulatedMember
 from kvorum.sim.platform.loop import SimulatedLoop
-from kvorum.sim.profile import Profile
 from kvorum.state.apply.applier import Result
+from tests.sim.storms.cluster import StormCluster
+from tests.sim.storms.member import StormMember
+from tests.sim.storms.profile import StormProfile
 
-Scenario: TypeAlias = Callable[[SimulatedCluster], Coroutine[Any, Any, None]]
+Scenario: TypeAlias = Callable[[StormCluster], Coroutine[Any, Any, None]]
 _LONGEST_SECONDS: Final = 600.0
 """Simulated time after which a scenario fails. The calls of a member that has failed never return."""
 
@@ -34,8 +34,8 @@ def simulate(
     """
     errors: list[BaseException] = []
     loop = SimulatedLoop(errors.append)
-    profile = Profile(members=members, snapshot_count=1000, clock_drift=0.0, streams=streams, **more)
-    cluster = SimulatedCluster(profile, random.Random(seed), str(directory), loop)
+    profile = StormProfile(members=members, snapshot_count=1000, clock_drift=0.0, streams=streams, **more)
+    cluster = StormCluster(profile, random.Random(seed), str(directory), loop)
 
     async def run() -> None:
         cluster.create()
@@ -53,7 +53,7 @@ def simulate(
         assert not errors, errors
 
 
-async def leader_of(cluster: SimulatedCluster) -> SimulatedMember:
+async def leader_of(cluster: StormCluster) -> StormMember:
     """Return the leader, once it has applied the first entry of its term."""
     while True:
         leader = cluster.leader()
@@ -62,7 +62,7 @@ async def leader_of(cluster: SimulatedCluster) -> SimulatedMember:
         await asyncio.sleep(0.1)
 
 
-async def propose(member: SimulatedMember, number: int, request: Message) -> Result:
+async def propose(member: StormMember, number: int, request: Message) -> Result:
     """Propose a request at a member, and return the result of applying it."""
     applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
     member.require().node.proposer.propose(number, request.SerializeToString(), applied.set_result)

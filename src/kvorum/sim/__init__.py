@@ -1,8 +1,7 @@
 """Run a whole cluster on one thread, from one seed: real members on simulated machines, with checkers.
 
 ``python -m kvorum.sim --seed N`` runs one *storm*: clients send requests, while members, disks, clocks and
-links fail. The same seed always gives the same trace. With ``--repair``, the members have
-``--auto-repair``, and their disks are also wiped, damaged and rolled back.
+links fail. The same seed always gives the same trace.
 
 | module | contents |
 |---|---|
@@ -13,6 +12,9 @@ links fail. The same seed always gives the same trace. With ``--repair``, the me
 | ``faults/`` | what goes wrong meanwhile |
 | ``checkers/`` | Raft's safety, linearizability, and a model of etcd |
 | ``bugs/`` | deliberate bugs that the checkers must find |
+
+``tests/sim/storms`` derives from these classes to add the clients, faults and checkers that test Kvorum's own
+machinery, such as leases, self-repair and the archive.
 
 The simulator may import every core and ``server``; the product does not import it. It has no sockets and no
 HTTP/2: ``tests/system/cluster`` runs those with real processes. Production code has no flag for the

@@ -3,6 +3,8 @@
 import argparse
 import dataclasses
 import multiprocessing
+import os
+import signal
 import sys
 import time
 from collections import Counter
@@ -10,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from kvorum.sim import profile as profiles
 from kvorum.sim import recording
@@ -23,20 +25,13 @@ TAIL_SHOWN: Final = 60
 
 
 class SimulatorCommand:
-    """What the command line can run. The tests derive a command for other runs than storms."""
+    """What the command line can run. The tests derive commands with more clients, faults and checkers."""
 
     module = "kvorum.sim"
     run_type: type[Run] = Run
     profile_type = profiles.Profile
     bugs: Mapping[str, Bug] = injected_bugs.BUGS
-    modes: Mapping[str, tuple[Callable[[int], profiles.Profile], str]] = {
-        "": (profiles.draw, ""),
-        "repair": (profiles.draw_repair, "run storms with failing disks and self-repair"),
-        "defaults": (
-            profiles.draw_defaults,
-            "run such storms without self-repair, and let an operator follow the advice",
-        ),
-    }
+    modes: Mapping[str, tuple[Callable[[int], profiles.Profile], str]] = {"": (profiles.draw, "")}
     """For each flag, the function that draws a seed's profile, and the help. The empty one is the default."""
 
     def profile(self, seed: int, bug: str | None, changes: dict[str, Any], mode: str) -> profiles.Profile:
@@ -58,10 +53,10 @@ class SimulatorCommand:
             return self.run_type(seed, profile, _print if verbose else None).verdict()
 
 
-STORMS: Final = SimulatorCommand()
+SIMULATOR: Final = SimulatorCommand()
 
 
-def main(arguments: Sequence[str], command: SimulatorCommand = STORMS) -> int:
+def main(arguments: Sequence[str], command: SimulatorCommand = SIMULATOR) -> int:
     """Run the seeds. Returns 0 if all passed, 1 if one failed, 2 if the arguments are wrong."""
     options = _parser(command).parse_args(arguments)
     seeds = range(options.seed, options.seed + 1) if options.seeds is None else options.seeds
@@ -85,6 +80,17 @@ def main(arguments: Sequence[str], command: SimulatorCommand = STORMS) -> int:
     return _run_many(run, seeds, options)
 
 
+def run_program(command: SimulatorCommand = SIMULATOR) -> NoReturn:
+    """Run the seeds that the process's arguments name, and exit."""
+    try:
+        status = main(sys.argv[1:], command)
+        sys.stdout.flush()
+    except BrokenPipeError:  # a reader such as head has seen enough
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Python flushes again at its exit
+        status = 128 + signal.SIGPIPE
+    sys.exit(status)
+
+
 def _parser(command: SimulatorCommand) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog=f"python -m {command.module}", description="Run simulated clusters."
@@ -92,9 +98,9 @@ def _parser(command: SimulatorCommand) -> argparse.ArgumentParser:
     parser.add_argument("--seed", type=int, default=1, help="the seed to run (default 1)")
     parser.add_argument("--seeds", type=_range, help="A..B: all seeds from A to B, both included")
     parser.add_argument("--bug", choices=sorted(command.bugs), help="switch on a deliberate mistake")
-    modes = parser.add_mutually_exclusive_group()
-    for mode, (_, text) in command.modes.items():
-        if mode:
+    if flags := [(mode, text) for mode, (_, text) in command.modes.items() if mode]:
+        modes = parser.add_mutually_exclusive_group()
+        for mode, text in flags:
             modes.add_argument(f"--{mode}", dest="mode", action="store_const", const=mode, help=text)
     parser.set_defaults(mode="", module=command.module)
     parser.add_argument("--processes", type=int, default=1, help="how many seeds to run at a time")

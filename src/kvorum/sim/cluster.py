@@ -4,9 +4,8 @@ import asyncio
 import os
 import random
 from collections.abc import Callable, Coroutine, Sequence
-from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
@@ -14,10 +13,8 @@ from kvorum.config.settings import Config
 from kvorum.config.sources import load
 from kvorum.member.start.bootstrap import JoinedCluster
 from kvorum.raft.types import ENTRY_NORMAL, Entry, Message, Snapshot
-from kvorum.sim.archiving import SimulatedArchive
 from kvorum.sim.checkers.raft_invariants import RaftChecker
 from kvorum.sim.checkers.responses import Oracle
-from kvorum.sim.checkers.self_repair import RepairChecker
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.peers import MessagePeers
 from kvorum.sim.platform.handshakes import SimulatedTls
@@ -29,23 +26,15 @@ from kvorum.sim.profile import Profile
 from kvorum.sim.trace import Trace
 from kvorum.telemetry.logging import FATAL, Logger
 
-if TYPE_CHECKING:
-    from kvorum.sim.clients.leases import Holder
-    from kvorum.sim.clients.watches import SimulatedWatcher
-
 HEARTBEAT_MS: Final = 100
 CONNECT_SECONDS: Final = 0.5
-COLLIDING_FOUNDERS: Final = (9083, 16845, 63209, 2268, 4448)
-"""Numbers in the host names of m1 to m5 that give all of them IDs with the same low 16 bits."""
-COLLIDING_NEWCOMERS: Final = (3511, 242523, 135240, 8205, 42071, 19491, 33285, 18793, 27209)
-"""The same for m1 to m9 as members that are added later. Their IDs also contain the time."""
 
 
 class SimulatedCluster:
     """The members of one run. ``members`` holds every member that ever existed, in the order of creation."""
 
-    has_supervisors = False
-    """Whether a member without self-repair may exit at any error, as etcd does, and is then started again."""
+    member_type = SimulatedMember
+    machine_type = SimulatedMachine
 
     def __init__(
         self,
@@ -59,42 +48,29 @@ class SimulatedCluster:
         self.dice: Final = dice
         self.loop: Final = loop
         self.trace: Final = Trace(loop.time, echo)
-        self.members: Final[list[SimulatedMember]] = []
-        self.by_id: Final[dict[int, SimulatedMember]] = {}
-        self.moved_to: Final[dict[str, str]] = {}
-        """The host name of each machine whose address has changed. Nothing responds at its former ones."""
-        self.oracle: Final = Oracle()
+        self.members: list[SimulatedMember] = []
+        self.by_id: dict[int, SimulatedMember] = {}
+        self.oracle = Oracle()
         self.raft_checker = RaftChecker(self.trace, self.by_id, profile.members)
-        self.repair_checker = RepairChecker(self)
         self.network: Final = Network(
             loop, random.Random(dice.random()), self._deliver, self._lost, self._deliver_snapshot
         )
         self.wires: Final = Wires(self.network, random.Random(dice.random()), self.at_host)
         self.tls: Final = SimulatedTls()
-        self.archive: Final = (
-            SimulatedArchive(self, random.Random(dice.random())) if profile.archive else None
-        )
         self.snapshots = 0
         """How many snapshots members have installed."""
         self.network.loss = profile.loss
         self.network.delay_seconds = profile.delay_seconds
         self.network.bytes_per_second = profile.link_bytes_per_second
         self.network.snapshot_seconds = profile.snapshot_seconds
-        self.watchers: Final[list[SimulatedWatcher]] = []
-        self.holders: Final[list[Holder]] = []
-        self.lease_ends: Final[dict[int, float]] = {}
-        """When each lease expired."""
         self.is_closing = False
         """Whether the storm is over, so that clients stop."""
         self.is_over = False
         """Whether the run is over."""
         self.directory: Final = directory
-        self._config: Config | None = None
         self.id = 0
         self._tasks: Final[list[asyncio.Task[object]]] = []
         self.on_crash: Callable[[SimulatedMember], None] = lambda member: None
-        self.at_step: Callable[[str], None] = lambda name: None
-        """Called at each step of a repair or a founding. May end the process (``faults/self_repair.py``)."""
         self.observer: Callable[[SimulatedMember, Message | None], None] = lambda member, message: None
         """Sees each step and each message of a member before the checkers do (``recording.py``)."""
 
@@ -106,8 +82,7 @@ class SimulatedCluster:
         for member in self.members:
             member.start()
         self.id = request_ids.cluster_id(member.id for member in self.members)
-        if not self.profile.self_repair:  # which has its own ways to tell a member of its removal
-            self._connect()
+        self._connect()
 
     def add_founders(self) -> None:
         """Create the machines of the founding members."""
@@ -120,19 +95,24 @@ class SimulatedCluster:
         config = self.configure(name, names, state)
         number = len(self.members) + 1
         os.makedirs(config.data_dir)
-        machine = SimulatedMachine(self.loop, config.data_dir, random.Random(self.dice.random()))
+        machine = self.machine_type(self.loop, config.data_dir, random.Random(self.dice.random()))
         machine.sync_seconds = self.profile.sync_seconds
-        member = SimulatedMember(self, name, config, machine)
+        member = self.member_type(self, name, config, machine)
         added = number if state == "existing" else None
         member.address = member.id = request_ids.member_id([self._peer_url(name, state)], "sim", added)
         self.members.append(member)
         self.by_id[member.id] = member
         return member
 
-    def configure(self, name: str, names: Sequence[str], state: str, *, alone: bool = False) -> Config:
-        """Return a member's configuration. ``alone`` makes it a new cluster (``--force-new-cluster``)."""
+    def configure(self, name: str, names: Sequence[str], state: str) -> Config:
+        """Return a member's configuration."""
+        return load(
+            [f"--{flag}={value}" for flag, value in self._flags(name, names, state).items()], {}, _SILENT
+        )
+
+    def _flags(self, name: str, names: Sequence[str], state: str) -> dict[str, str]:
         profile = self.profile
-        flags = {
+        return {
             "name": name,
             "data-dir": os.path.join(self.directory, name),
             "initial-advertise-peer-urls": self._peer_url(name, state),
@@ -148,29 +128,12 @@ class SimulatedCluster:
             "max-wals": "2",
             "max-snapshots": "2",
             "max-request-bytes": str(profile.request_bytes),
-            "force-new-cluster": "true" if alone else "false",
         }
-        if profile.care:
-            priority = str(int(name.removeprefix("m")) - 1)
-            flags |= {"auto-defrag": "true", "auto-promote-learners": "true", "leader-priority": priority}
-        if profile.self_repair:
-            flags |= {
-                "auto-join": "false" if profile.default_flags else "true",
-                "auto-repair": "false" if profile.default_flags else "true",
-                "auto-remove-after": f"{profile.remove_after_seconds:g}s",
-                "scrub-interval": f"{profile.scrub_seconds:g}s",
-                "max-learners": "3",  # so that only self-repair keeps members from joining together
-                "wal-dir": os.path.join(self.directory, f"{name}-log") if profile.wal_dir else "",
-            }
-        return load([f"--{flag}={value}" for flag, value in flags.items()], {}, _SILENT)
 
     def _peer_url(self, name: str, state: str) -> str:
         """Return the URL that a member would have on a real network. Its ID is a hash of the URL."""
-        if not self.profile.colliding_ids:
-            scheme = "https" if self.profile.tls else "http"
-            return f"{scheme}://{name}.sim:2380"
-        hosts = COLLIDING_FOUNDERS if state == "new" else COLLIDING_NEWCOMERS
-        return f"http://{name}-{hosts[int(name[1:]) - 1]}.sim:2380"
+        scheme = "https" if self.profile.tls else "http"
+        return f"{scheme}://{name}.sim:2380"
 
     def new_member(self, *, is_learner: bool) -> tuple[SimulatedMember, MemberInfo]:
         """Create a member that is not part of the cluster yet. The caller adds it, then starts it."""
@@ -178,20 +141,6 @@ class SimulatedCluster:
         member = self.add(name, [name], "existing")
         urls = (self._peer_url(name, "existing"),)
         return member, MemberInfo(member.id, urls, is_learner=is_learner)
-
-    def new_twin(self, member: SimulatedMember, *, has_own_address: bool) -> SimulatedMember:
-        """Create a machine with a member's flags. No client uses it, and it is not restarted."""
-        name = f"t{len(self.members) + 1}"
-        twin = self.add(name, [name], "new")
-        url, own = (str(one.config.advertise_peer_urls[0]) for one in (member, twin))
-        twin.config = replace(
-            twin.config,
-            name=member.name,
-            initial_cluster=member.config.initial_cluster.replace(url, own if has_own_address else url),
-            advertise_peer_urls=(twin if has_own_address else member).config.advertise_peer_urls,
-        )
-        twin.removed = True
-        return twin
 
     def join(self, member: SimulatedMember, info: MemberInfo) -> None:
         """Start a new member for the first time, after the cluster has added it."""
@@ -252,9 +201,7 @@ class SimulatedCluster:
 
     def at_host(self, host: str) -> SimulatedMember | None:
         """Return the member at a host name of ``_peer_url``."""
-        name = host.partition(".")[0].partition("-")[0]
-        if self.moved_to.get(name, host) != host:
-            return None
+        name = host.partition(".")[0]
         return next((member for member in self.members if member.name == name), None)
 
     def _connect(self) -> None:
@@ -299,21 +246,13 @@ class SimulatedCluster:
 
     def applied(self, member: SimulatedMember, entry: Entry) -> None:
         """Check an entry that a member is about to apply."""
-        if not self.raft_checker.apply(member, entry):
-            return
-        if self.profile.self_repair:
-            self.repair_checker.applied(entry)
-        revoked = len(self.oracle.revocations)
+        if self.raft_checker.apply(member, entry):
+            self._apply_to_model(member, entry)
+
+    def _apply_to_model(self, member: SimulatedMember, entry: Entry) -> None:
         operation = self.oracle.applied(entry)
-        if self.archive is not None:
-            self.archive.applied(entry.index)
         kind = "" if entry.type == ENTRY_NORMAL else " conf change"
         self.trace.note(f"{member.name} applies {entry.term}/{entry.index}{kind} {operation or ''}")
-        for lease, number in self.oracle.revocations[revoked:]:
-            self.lease_ends[lease] = self.loop.now
-            if not number:
-                for holder in self.holders:
-                    holder.ended(lease, self.loop.now)
 
     def installed(self, member: SimulatedMember, snapshot: Snapshot) -> None:
         """Record that a member has installed a snapshot."""
@@ -321,16 +260,9 @@ class SimulatedCluster:
         self.snapshots += 1
         self.raft_checker.installed(member, snapshot.metadata.index)
 
-    def cluster_to_join(self, member: SimulatedMember) -> JoinedCluster | None:
-        """Return the cluster that an empty member under a supervisor joins, or None if it founds one."""
-        return member.joined
-
     def left(self, member: SimulatedMember) -> None:
         """Stop a member for good, because it learned that it was removed."""
         self.trace.fault(f"{member.name} was removed, and stops")
-        if self.profile.self_repair or self.has_supervisors:  # its supervisor starts it again
-            self.crashed(member, power=False)
-            return
         member.removed = True
         member.crash(power=False)
 

@@ -6,18 +6,18 @@ with the files that the last run left on the disk.
 """
 
 import asyncio
-import math
 import os
 import shutil
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.config.settings import Config
 from kvorum.errors import ERR_STOPPED
 from kvorum.member.assembly import Host, assemble
 from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
+from kvorum.net.http1.server import HttpServer, timed_server
+from kvorum.net.vital import ALL_HTTP
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.log import LogLostError
 from kvorum.runtime.memory import MemoryBudget
@@ -27,7 +27,6 @@ from kvorum.server.node import Node
 from kvorum.server.options import NodeOptions
 from kvorum.server.publish import Publisher
 from kvorum.server.versions.cluster_version import LOCAL_VERSION
-from kvorum.sim.faults.memory import Memory, is_injected
 from kvorum.sim.parts import (
     DISK_ERRORS,
     ObservedNode,
@@ -40,33 +39,22 @@ from kvorum.sim.peers import MemberPeers, MessagePeers, StreamPeers
 from kvorum.sim.platform import programs
 from kvorum.sim.platform.machine import SEGMENT_BYTES, RecordingWal, SimulatedMachine, SimulatedWriter
 from kvorum.sim.platform.process import Process
-from kvorum.sim.platform.volume import Volume
-from kvorum.sim.self_repair import SimulatedRepair
 from kvorum.sim.services import ObservedIds, SimulatedApi
 from kvorum.sim.trace import Trace, ViolationError
-from kvorum.state.watch.stream import WatchStream
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.wal.recovery import read_log
-from kvorum.telemetry.logging import Logger
 
 if TYPE_CHECKING:
-    from kvorum.sim.clients.watches import SimulatedWatcher
     from kvorum.sim.cluster import SimulatedCluster
 
+START_ERRORS: Final = (*DISK_ERRORS, DamageError, LogLostError, BootstrapError)
 CLOSE_SECONDS: Final = 0.005
 """How long a stopping member takes to close its clients' connections."""
 EXIT_SECONDS: Final = (0.0, 0.002, 0.2)
 """How long a process may still run after a failure. A real one needs a few turns of its loop."""
 EMBEDDED_SHARE: Final = 0.3
 """The share of failures after which a member stops in order, and does not exit."""
-EXIT_CYCLE_SECONDS: Final = 4.0
-"""Within this time, a removed member that its supervisor restarts has exited again."""
-
-FRAGMENT_BYTES: Final = 200
-"""Size limit of responses for watches that ask for fragments: a few events."""
-PROGRESS_SECONDS: Final = 3.0
-"""How often watches without events receive a progress notification."""
 
 
 @final
@@ -101,7 +89,6 @@ class Running:
         return "a compaction" if self.node.store.compactions.is_pending else ""
 
 
-@final
 class SimulatedMember:
     """One member over all its starts. ``running`` is None while it is down."""
 
@@ -110,39 +97,23 @@ class SimulatedMember:
     ) -> None:
         self.name: Final = name
         self.config = config
-        self.machine: Final = machine
+        self.machine = machine
         self.id = 0
-        """The member's ID. A repair changes it."""
+        """The member's ID."""
         self.address = 0
         """What the network calls the machine: the member's first ID."""
-        self.volume: Final = Volume(machine, config)
-        self.self_repair: SimulatedRepair | None = None
-        """Self-repair, from the start of a process to its end."""
-        self.before_start: Final[list[Callable[[], None]]] = []
-        """What happens to the member's files before its next start."""
         self.running: Running | None = None
         self.starts = 0
         self.joined: JoinedCluster | None = None
         """What the member knows of the cluster before its first start. None for the founding members."""
         self.stopping = False
         """Whether the member was asked to stop and has not ended yet."""
-        self.waits_for_directory = False
-        """Whether the member has failed below a mount, and begins again only when its own files are back."""
-        self.start_error = ""
-        """Why the last start with self-repair has failed, if it has."""
-        self.exit_advice = ""
-        """The advice that the member has logged when it last exited as removed."""
-        self._stayed_out_at = -math.inf
         self.removed = False
         """Whether the member was removed from the cluster. It never starts again."""
         self.calls: Final[dict[object, Callable[[], None]]] = {}
         """Pending client calls to this member, with the function to call if the member dies."""
-        self.streams: Final[dict[WatchStream, SimulatedWatcher]] = {}
-        self._cluster: Final = cluster
+        self._cluster = cluster
         self._trace: Final[Trace] = cluster.trace
-        self.memory: Final = Memory(
-            lambda where: cluster.trace.fault(f"{name} runs out of memory in {where}")
-        )
 
     def require(self) -> Running:
         """Return the current run. The member must be up."""
@@ -151,14 +122,8 @@ class SimulatedMember:
 
     @property
     def process(self) -> Process | None:
-        """The member's process. With self-repair, it exists before ``running``."""
-        run = self.running or self.self_repair
-        return None if run is None else run.process
-
-    @property
-    def exits_as_removed(self) -> bool:
-        """Whether the member has just exited as removed, and so may do that at each start."""
-        return self._cluster.loop.now < self._stayed_out_at + EXIT_CYCLE_SECONDS
+        """The member's process, or None while it is down."""
+        return None if self.running is None else self.running.process
 
     def commit_in_files(self) -> int:
         """Return the commit index that a program finds in the log's files now."""
@@ -166,61 +131,40 @@ class SimulatedMember:
 
     # --- starting -----------------------------------------------------------------------------------------
 
-    def start(self, *, alone: bool = False) -> None:
-        """Start from the files on the disk; with ``alone``, as a new cluster of one member.
+    def start(self) -> None:
+        """Start from the files on the disk.
 
         If the disk fails during the start, the member crashes. Any other failure is a violation.
         """
-        assert self.process is None, "started twice"
-        while self.before_start:
-            self.before_start.pop(0)()
-        cluster = self._cluster
-        self.starts += 1
-        self.waits_for_directory = False
-        rate = 1.0 + cluster.dice.uniform(-1, 1) * cluster.profile.clock_drift
-        turn_seconds = cluster.dice.choice((0.0002, 0.001, 0.004)) if cluster.profile.small_steps else 0.0
-        process = Process(cluster.loop, rate, lambda: cluster.stepped(self), self, turn_seconds)
-        self.machine.has_power = True
-        if cluster.profile.clock_steps:
-            self.machine.set_wall_clock()
-        bootstrap_machine = Machine(
-            self.machine.disk,
-            SEGMENT_BYTES,
-            cluster.dice.randrange,
-            self._limit_raft,
-            self.machine.database.sync,
-        )
-        if self.config.auto_repair or cluster.profile.default_flags:
-            with process.inside():
-                self.self_repair = SimulatedRepair(cluster, self, process, bootstrap_machine)
-                process.create_task(self.self_repair.enter(partial(self._opened, process)))
-            return
-        config = cluster.configure(self.name, [self.name], "existing", alone=True) if alone else self.config
-        log = Logger(()) if self._may_exit else silent_log()
-        bootstrap = Bootstrap(config, log, clock=process.time, machine=bootstrap_machine)
+        process, machine = self._boot()
+        bootstrap = Bootstrap(self.config, silent_log(), clock=process.time, machine=machine)
         try:
-            if self._may_exit:
-                self.joined = None if bootstrap.has_data else cluster.cluster_to_join(self)
             parts = bootstrap.begin(self.joined)
-        except (*DISK_ERRORS, DamageError, LogLostError, BootstrapError) as error:
+        except START_ERRORS as error:
             self._could_not_start(error)
             return
-        self._opened(process, parts, bootstrap.open_store, alone)
-
-    @property
-    def _may_exit(self) -> bool:
-        """Whether the member meets an operator's mistakes without self-repair. It then exits like etcd."""
-        return self._cluster.has_supervisors and not self.config.auto_repair
-
-    def _opened(
-        self, process: Process, parts: MemberParts, open_store: Callable[[str], Store], alone: bool
-    ) -> None:
-        self.id = parts.member_id
-        self._cluster.by_id[self.id] = self
-        # The log was synced when it was written past its end; only the preallocated rest was not.
-        is_durable = alone or not self.machine.disk.is_dirty(parts.wal.segment_paths()[-1])
         with process.inside():
-            self._run(process, parts, open_store, is_durable)
+            self._run(process, parts, bootstrap.open_store, self._is_log_synced(parts))
+
+    def _boot(self) -> tuple[Process, Machine]:
+        """Switch the machine on. Returns a new process, and the machine as the bootstrap sees it."""
+        assert self.process is None, "started twice"
+        cluster, machine = self._cluster, self.machine
+        self.starts += 1
+        process = self._new_process(1.0 + cluster.dice.uniform(-1, 1) * cluster.profile.clock_drift)
+        machine.has_power = True
+        if cluster.profile.clock_steps:
+            machine.set_wall_clock()
+        return process, Machine(
+            machine.disk, SEGMENT_BYTES, cluster.dice.randrange, self._limit_raft, machine.database.sync
+        )
+
+    def _new_process(self, rate: float) -> Process:
+        return Process(self._cluster.loop, rate, lambda: self._cluster.stepped(self), self)
+
+    def _is_log_synced(self, parts: MemberParts) -> bool:
+        # The log was synced when it was written past its end; only the preallocated rest was not.
+        return not self.machine.disk.is_dirty(parts.wal.segment_paths()[-1])
 
     def _run(
         self, process: Process, parts: MemberParts, open_store: Callable[[str], Store], is_durable: bool
@@ -237,34 +181,12 @@ class SimulatedMember:
         )
         cluster.observer(self, None)
         cluster.raft_checker.started(self, is_durable)
-        hub = self.running.node.watch_hub
-        hub.on_ready = self._streams_ready
-        hub.queue_bytes = cluster.profile.watch_queue_bytes
-        hub.max_response_bytes = FRAGMENT_BYTES
         process.create_task(self._publish(self.running))  # first: a real member proposes before it applies
-        if cluster.archive is not None:
-            cluster.archive.attach(self, self.running)
-        if self.self_repair is not None:
-            cluster.repair_checker.started(self)
-            self.self_repair.attach(self.running)
-        self.running.driver.start()
-        self.running.peers.begin()
-        if self.self_repair is not None:
-            self.self_repair.begin(self.running)
-        if isinstance(self.running.peers, StreamPeers):
-            promotions = cluster.oracle.promotions
-            self.running.peers.maintenance.learners.on_request = lambda member_id: promotions.update(
-                [member_id]
-            )
-        if cluster.is_closing:
-            self.end_maintenance()
+        self._begin(self.running)
 
-    def end_maintenance(self) -> None:
-        """Stop automatic maintenance. After the storm no request may fail, so the leader must not change."""
-        running = self.require()
-        if self._cluster.profile.care and isinstance(running.peers, StreamPeers):
-            with running.process.inside():
-                running.peers.maintenance.stop()
+    def _begin(self, running: Running) -> None:
+        running.driver.start()
+        running.peers.begin()
 
     async def _publish(self, running: Running) -> None:
         """Publish the member's name. A real member exits if this fails."""
@@ -273,14 +195,14 @@ class SimulatedMember:
         )
         try:
             await publisher.publish()
-            if self.self_repair is not None:
-                self.self_repair.published()
+            self._finish_start(running)
         except ERR_STOPPED:
             return
         except Exception as error:
             self.fail(error)
-        else:
-            running.published.set()
+
+    def _finish_start(self, running: Running) -> None:
+        running.published.set()
 
     def _limit_raft(self, raft: RaftConfig) -> RaftConfig:
         """Make messages and windows so small that a few entries fill them, if the profile says so."""
@@ -296,21 +218,11 @@ class SimulatedMember:
             max_inflight_bytes=choice((0, 500, 900)),
         )
 
-    def _streams_ready(self) -> None:
-        running = self.require()
-        running.process.call_soon(lambda: self._notify_readers(running))
-
-    def _notify_readers(self, running: Running) -> None:
-        for stream in running.node.watch_hub.take_ready():
-            watcher = self.streams.get(stream)
-            if watcher is not None and not stream.closed:
-                watcher.readable()
-
     def _could_not_start(self, error: Exception) -> None:
         is_failing = self.machine.disk.fail_at == 0 or self.machine.disk.capacity_bytes == 0
-        if self._may_exit or (is_failing and isinstance(error, DISK_ERRORS)):
+        if is_failing and isinstance(error, DISK_ERRORS):
             self._trace.fault(f"{self.name} could not start: {type(error).__name__}")
-            self._cluster.crashed(self, power=not self._may_exit)
+            self._cluster.crashed(self, power=True)
             return
         raise ViolationError("recovery", f"{self.name} cannot start: {error}") from error
 
@@ -342,7 +254,7 @@ class SimulatedMember:
             removed=self._removed,
             wall_clock=lambda: int(self.machine.wall_seconds() * 1e9),
             observed=self._observed,
-            integrity=Integrity() if self.self_repair is None else self.self_repair.shell.integrity,
+            integrity=self._integrity(),
         )
         driver = assemble(config, parts, self._node_options(), host, silent_log())
         # No leader asks for versions here. After a snapshot, the member knows none, as in a new cluster.
@@ -351,6 +263,12 @@ class SimulatedMember:
         node = driver.node
         services = SimulatedApi(node, ids, silent_log())
         return Running(process, parts, wal, writer, driver, node, peers, databases, background, services)
+
+    def _integrity(self) -> Integrity:
+        return Integrity()
+
+    def _peer_server(self) -> HttpServer:
+        return timed_server(silent_log(), vital=ALL_HTTP)
 
     def _observed(self, driver: Driver) -> ObservedNode:
         cluster = self._cluster
@@ -372,7 +290,7 @@ class SimulatedMember:
             return databases[-1]
 
         if cluster.profile.streams:
-            http = None if self.self_repair is None else self.self_repair.http
+            http = self._peer_server()
             return StreamPeers(
                 self.config, parts, open_another, silent_log(), self.machine.wall_seconds, cluster.tls, http
             )
@@ -380,18 +298,13 @@ class SimulatedMember:
 
     def _node_options(self) -> NodeOptions:
         config = self.config
-        memory = MemoryBudget()  # the same on every machine
-        if self._cluster.profile.small_limits:
-            memory.unapplied.limit, memory.raft_log.limit = 1000, 4000
         return NodeOptions(
-            memory=memory,
+            memory=MemoryBudget(),  # the same on every machine
             heartbeat_seconds=config.heartbeat_interval_ms / 1000,
             election_seconds=config.election_timeout_ms / 1000,
             lease_checkpoints=True,
             strict_reconfig_check=False,
             max_request_bytes=config.max_request_bytes,
-            quota_bytes=self._cluster.profile.quota_bytes,
-            watch_progress_seconds=PROGRESS_SECONDS,
             random=self._cluster.dice.randrange,
         )
 
@@ -403,7 +316,7 @@ class SimulatedMember:
 
     def run_program(self, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
         """Run a program that the member started."""
-        return programs.run(arguments, given)
+        return programs.run(programs.PROGRAMS, arguments, given)
 
     async def dial(
         self, process: Process, factory: Callable[[], asyncio.Protocol], host: str
@@ -414,23 +327,13 @@ class SimulatedMember:
     def accept(self) -> asyncio.Protocol | None:
         """Return the protocol for a new connection, or None if the member does not listen."""
         running = self.running
-        if running is None and self.self_repair is not None:
-            with self.self_repair.process.inside():
-                return self.self_repair.http.protocol()
         if running is None or not isinstance(running.peers, StreamPeers):
             return None
         with running.process.inside():
             return running.peers.http.protocol()
 
     def _removed(self) -> None:
-        if self.self_repair is None:
-            self.stay_out()
-        else:
-            self.self_repair.shell.removed()
-
-    def stay_out(self) -> None:
-        """Stop the member, because it has learned that it was removed. Without a node, its start fails."""
-        self._stayed_out_at = self._cluster.loop.now
+        """Stop the member, because it has learned that it was removed."""
         running = self.running
         if running is not None and running.process.alive:
             running.process.end()
@@ -446,8 +349,7 @@ class SimulatedMember:
             # A round may run within the read of a peer's stream, which would catch the error and only close.
             self._cluster.loop.call_exception_handler({"exception": error})
             raise error
-        is_damage = self.self_repair is not None and isinstance(error, DamageError)
-        if not isinstance(error, DISK_ERRORS) and not (is_injected(error) or is_damage or self._may_exit):
+        if not self._is_expected(error):
             violation = ViolationError("program", f"{self.name} has an internal error: {error!r}")
             violation.__cause__ = error
             self.fail(violation)
@@ -455,27 +357,26 @@ class SimulatedMember:
         if running is None or running.failed.done():
             return
         self._trace.fault(f"{self.name} failed: {type(error).__name__}")
-        self.memory.repair()
-        running.parts.store.backend.forbid_commits()
-        if self.self_repair is not None:
-            self.self_repair.shell.failed(error)
-            self.waits_for_directory = self.self_repair.shell.rejoins and not is_damage
+        self._record_failure(running, error)
         running.failed.set_result(error)
-        dice = self.machine.dice
         if self.machine.loses_power:
             running.process.end()
             self._cluster.loop.call_soon(self._exit, running, True)
-        elif self.self_repair is not None and self.self_repair.shell.rejoins:
-            self._trace.note(f"{self.name} restarts: {error}".replace(self._cluster.directory, ""))
-            self._cluster.loop.call_soon(self._stop_to_rejoin, running)
-        elif dice.random() < EMBEDDED_SHARE:
+        else:
+            self._end_after_failure(running, error)
+
+    def _is_expected(self, error: BaseException) -> bool:
+        return isinstance(error, DISK_ERRORS)
+
+    def _record_failure(self, running: Running, error: BaseException) -> None:
+        running.parts.store.backend.forbid_commits()
+
+    def _end_after_failure(self, running: Running, error: BaseException) -> None:
+        dice = self.machine.dice
+        if dice.random() < EMBEDDED_SHARE:
             self.stop()
         else:
             self._cluster.loop.call_later(dice.choice(EXIT_SECONDS), self._exit, running, False)
-
-    def _stop_to_rejoin(self, running: Running) -> None:
-        if self.running is running:
-            self.stop()
 
     def _exit(self, running: Running, power: bool) -> None:
         if self.running is running:
@@ -497,8 +398,6 @@ class SimulatedMember:
 
     def describe(self) -> str:
         """Describe the member's state, for the failure message."""
-        if self.running is None and self.self_repair is not None:
-            return f"waits: {self.self_repair.shell.status().waits_for}"
         if self.running is None:
             return "removed" if self.removed else "down"
         status, unfinished = self.running.parts.raft.status(), self.running.unfinished_work()
@@ -515,18 +414,12 @@ class SimulatedMember:
         """Ask the member to stop, as SIGTERM does."""
         if not self.stopping:
             self.stopping = True
-            self.memory.repair()
             running = self.require()
             self._trace.fault(f"{self.name} is asked to stop")
             running.process.run(lambda: running.process.create_task(self._end(running)))
 
     async def _end(self, running: Running) -> None:
         """Stop in the order of ``stop`` in ``member/running.py``."""
-        if self._cluster.archive is not None:
-            await self._cluster.archive.stop(self)
-        if self.self_repair is not None:
-            await self.self_repair.stop()
-        self.end_maintenance()
         running.services.stop()
         await asyncio.sleep(CLOSE_SECONDS)
         if not running.failed.done():
@@ -550,7 +443,7 @@ class SimulatedMember:
         self._trace.fault(f"{self.name} has stopped")
         running.process.end()
         self._release_resources(running, power=False)
-        self.running = self.self_repair = None
+        self.running = None
         self.stopping = False
         self._notify_clients()
         self.machine.process_died()
@@ -559,12 +452,7 @@ class SimulatedMember:
     def crash(self, *, power: bool) -> None:
         """Crash: cut the machine's power, or kill only the process."""
         running, self.running = self.running, None
-        self_repair, self.self_repair = self.self_repair, None
         self.stopping = False
-        if running is None and self_repair is not None:
-            self_repair.process.end()
-            self_repair.abandon()
-            self._cluster.wires.process_ended(self, power=power)
         if running is not None:
             running.process.end()
             self._notify_clients()
@@ -574,32 +462,24 @@ class SimulatedMember:
             self.machine.power_cut()
         else:
             self.machine.process_died()
-        self.volume.after_end()
 
     def _release_resources(self, running: Running, *, power: bool) -> None:
         """Release what the kernel would release for a dead process: its connections and its databases."""
-        if self._cluster.archive is not None:
-            self._cluster.archive.wrote_log(self)
         self._cluster.wires.process_ended(self, power=power)
         for store in running.databases:
             store.backend.abandon()
 
     def _notify_clients(self) -> None:
-        """Notify the clients and watchers that were connected."""
+        """Notify the clients that were connected."""
         calls = list(self.calls.values())
         self.calls.clear()
-        watchers = list(self.streams.values())
-        self.streams.clear()
         for broken in calls:
             broken()
-        for watcher in watchers:
-            watcher.lost()
 
     def erase(self) -> None:
         """Remove the database's directory after the run."""
         if self.process is not None:
             self.crash(power=False)
-        self.volume.forget_hidden()
         shutil.rmtree(self.machine.directory, ignore_errors=True)
 
     @property

@@ -12,7 +12,6 @@ from kvorum.raft.types import ENTRY_NORMAL, Entry, Message, Snapshot
 from kvorum.server.ready import MessageSender, StateMachine
 from kvorum.server.snapshots.local import LoadedState
 from kvorum.server.snapshots.transfer import SnapshotSink
-from kvorum.sim.faults.memory import InjectedMemoryError
 from kvorum.sim.platform.machine import SimulatedMachine
 from kvorum.sim.platform.process import Process
 from kvorum.sim.trace import ViolationError
@@ -35,7 +34,12 @@ FAULT_LINES: Final = (
 )
 """What a member logs when its own code fails and it can continue."""
 DELIBERATE_FAULT: Final = "this caller fails on purpose"
-"""The text of the exception that callbacks of the workload raise. It is no fault of the member."""
+"""The text of the exception that a test raises in a callback. It is no fault of the member."""
+
+
+@final
+class InjectedMemoryError(MemoryError):
+    """A lack of memory that a test has caused. It may fail one request, and is no fault of the member."""
 
 
 @final

@@ -26,12 +26,10 @@ from kvorum.config.settings import Config
 from kvorum.member.peer_callbacks import PeerCallbacks
 from kvorum.member.peer_connections import ClusterServices, MemberTransport
 from kvorum.member.start.bootstrap import MemberParts
-from kvorum.net.http1.server import HttpServer, timed_server
+from kvorum.net.http1.server import HttpServer
 from kvorum.net.tls.dial import ClientTls
-from kvorum.net.vital import ALL_HTTP
 from kvorum.raft.codec import decode_message, encode_message
 from kvorum.raft.types import MSG_SNAP, Message
-from kvorum.server.auto_maintenance.runner import AutomaticMaintenance
 from kvorum.server.driver import Driver
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.sim.platform.handshakes import SimulatedTls
@@ -88,9 +86,9 @@ class StreamPeers:
         log: Logger,
         wall_clock: Callable[[], float],
         tls: SimulatedTls,
-        http: HttpServer | None = None,
+        http: HttpServer,
     ) -> None:
-        """``open_store`` opens a database as the member's own. ``http`` already serves the peer port."""
+        """``open_store`` opens a database as the member's own. ``http`` serves the peer port."""
         self._config: Final = config
         self._raft: Final = parts.raft
         self._log: Final = log
@@ -107,7 +105,7 @@ class StreamPeers:
         self.client: Final = self._transport.connections.client
         self.peering = self._transport.callbacks
         self.notices = self._transport.notices
-        self.http: Final = http or timed_server(log, vital=ALL_HTTP)
+        self.http: Final = http
         """Serves the connections of the other members."""
         self.leader_transfer: LeaderTransfer
 
@@ -115,11 +113,6 @@ class StreamPeers:
     def connections(self) -> PeerConnections:
         """The product's transport."""
         return self._transport.connections
-
-    @property
-    def maintenance(self) -> AutomaticMaintenance:
-        """The member's automatic maintenance."""
-        return self.services.maintenance
 
     def attach(self, driver: Driver) -> None:
         """Connect the node to the transport."""

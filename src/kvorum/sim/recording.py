@@ -87,7 +87,7 @@ class RunRecorder:
     def _observe(self, member: SimulatedMember, message: Message | None) -> None:
         if self._cluster.is_over:
             return
-        with _outside_the_members_memory():
+        with _untraced():
             self._record_raft(member)
             self._record_condition(member)
             if message is not None:
@@ -137,8 +137,8 @@ class RunRecorder:
 
 
 @contextmanager
-def _outside_the_members_memory() -> Iterator[None]:
-    """Hide calls from ``faults/memory.py``, which counts them to choose the one that fails."""
+def _untraced() -> Iterator[None]:
+    """Hide calls from a trace function. A test may count calls to choose one that fails."""
     counting = sys.gettrace()
     sys.settrace(None)
     try:

@@ -3,9 +3,7 @@
     create the cluster -> storm (faults and workload) -> repair everything -> settle -> final requests
 
 After the storm all members must come back, elect a leader, catch up and agree. Agreement means equal HashKV,
-equal keys (those of the model) and equal membership. Every watcher must have received all its events, and
-every lease without keep-alives must have expired. Then some runs restart a member under load
-(``checkers/catching_up.py``).
+equal keys (those of the model) and equal membership.
 """
 
 import asyncio
@@ -14,38 +12,22 @@ import os
 import random
 import shutil
 import tempfile
-import warnings
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any, Final, final
 
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest
 from kvorum.runtime import garbage
-from kvorum.sim import profile as profiles
-from kvorum.sim.archiving import SimulatedArchive
-from kvorum.sim.checkers import catching_up, linearizability, replaying
+from kvorum.sim.checkers import linearizability
 from kvorum.sim.checkers.model import message_of
 from kvorum.sim.checkers.raft_invariants import raft_of
-from kvorum.sim.clients import unusual
-from kvorum.sim.clients.access import AccessClient
 from kvorum.sim.clients.kv import SimulatedClient
-from kvorum.sim.clients.leases import Holder, Inspector
-from kvorum.sim.clients.locks import Locker
-from kvorum.sim.clients.maintenance import Maintainer
-from kvorum.sim.clients.users import ROOT, WORKER, Administrator
-from kvorum.sim.clients.v2 import V2Client
-from kvorum.sim.clients.v2_watches import V2Streams
-from kvorum.sim.clients.watches import SimulatedWatcher
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.faults.nemesis import Nemesis
-from kvorum.sim.faults.self_repair import RepairFaults
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.platform.loop import DeadlockError, SimulatedLoop
 from kvorum.sim.profile import Profile
-from kvorum.sim.self_repair import failpoints
-from kvorum.sim.small_steps import hasty_maintenance, small_limits, small_steps
-from kvorum.sim.trace import HistoryLostError, ViolationError
+from kvorum.sim.trace import ViolationError
 
 SETTLE_SECONDS: Final = 40.0
 """Simulated time within which a repaired cluster must agree."""
@@ -56,10 +38,6 @@ logging.getLogger("kvorum").addHandler(logging.NullHandler())
 
 LAST_SYNC_SECONDS: Final = 0.02
 LAST_PATIENCE_SECONDS: Final = 8.0
-ALONE_SECONDS: Final = 3.0
-"""How long clients use the surviving member after the cluster lost its majority."""
-QUOTA_MARGIN_BYTES: Final = 64 * 1024
-"""By how much a database may exceed its quota: requests in flight, deletions, and data other than keys."""
 
 _MEMORY: Final = "/dev/shm"  # noqa: S108 - databases of a run; removed with it
 
@@ -85,50 +63,29 @@ class Verdict:
     what: str = ""
     tail: tuple[str, ...] = ()
     exemptions: tuple[str, ...] = ()
-    """Why a check was left out: for example ``history-lost`` or ``majority-lost``."""
-
-
-def run(
-    seed: int,
-    profile: Profile | None = None,
-    *,
-    echo: Callable[[str], None] | None = None,
-) -> Verdict:
-    """Run one seed, with the seed's own profile unless another one is given."""
-    return Run(seed, profile or profiles.draw(seed), echo).verdict()
+    """Why a check was left out, if a subclass of ``Run`` has done that."""
 
 
 class Run:
-    """One run of one seed. A subclass can replace the storm with other work by overriding ``_run_phases``."""
+    """One run of one seed. A subclass can add clients and checks, or replace the phases."""
 
     cluster_type: type[SimulatedCluster] = SimulatedCluster
+    nemesis_type: type[Nemesis] = Nemesis
 
     def __init__(self, seed: int, profile: Profile, echo: Callable[[str], None] | None) -> None:
         self._seed: Final = seed
-        self._profile: Final = profile
+        self._profile = profile
         self._dice: Final = random.Random(f"kvorum {seed}")
         self._failure: BaseException | None = None
         self._loop: Final = SimulatedLoop(self._fail)
         memory = _MEMORY if os.path.isdir(_MEMORY) else None
         self.directory: Final = tempfile.mkdtemp(prefix="kvorum-sim-", dir=memory)
-        self.cluster: Final = self.cluster_type(profile, self._dice, self.directory, self._loop, echo)
-        self._nemesis: Final = Nemesis(self.cluster, random.Random(self._dice.random()))
+        self.cluster = self.cluster_type(profile, self._dice, self.directory, self._loop, echo)
+        self._nemesis = self.nemesis_type(self.cluster, random.Random(self._dice.random()))
         self.cluster.on_crash = self._nemesis.restart_later
-        self._repairs: Final = RepairFaults(self.cluster, self._nemesis, random.Random(f"disks {seed}"))
-        self.cluster.at_step = self._repairs.at_step
-        self._clients: list[SimulatedClient] = []
-        self._v2_steps: Final[dict[str, list[linearizability.Step]]] = {}
-        self._v2_streams: V2Streams | None = None
-        self._exemptions: tuple[str, ...] = ()
 
     def verdict(self) -> Verdict:
         """Run the seed and return its verdict."""
-        with warnings.catch_warnings():
-            if "no_memory" in self._profile.faults:  # it can run out just before a coroutine gets its task
-                warnings.filterwarnings("ignore", "coroutine .* was never awaited")
-            return self._run()
-
-    def _run(self) -> Verdict:
         state = random.getstate()
         random.seed(self._seed)  # the watch hub's jitter uses the global generator
         failure: BaseException | None = None
@@ -145,21 +102,10 @@ class Run:
             shutil.rmtree(self.directory, ignore_errors=True)
             self._loop.close()
             garbage.collect_all()  # without it, a thousand runs take gigabytes
-        if isinstance(failure, HistoryLostError):
-            self.cluster.trace.note(f"done: {failure}")
-            failure, self._exemptions = None, ("history-lost",)
-        if failure is not None and not isinstance(failure, ViolationError):
-            failure = ViolationError("program", repr(failure)).with_traceback(failure.__traceback__)
         return self._make_verdict(failure)
 
     def _run_loop(self) -> None:
-        with (
-            small_steps() if self._profile.small_steps else nullcontext(),
-            small_limits() if self._profile.small_limits else nullcontext(),
-            hasty_maintenance() if self._profile.care else nullcontext(),
-            failpoints(self.cluster.at_step) if self._profile.self_repair else nullcontext(),
-        ):
-            self._loop.run_until_complete(self._guarded())
+        self._loop.run_until_complete(self._guarded())
 
     def _cancel_calls(self) -> None:
         """Cancel the tasks of unanswered calls. All members have ended before."""
@@ -168,7 +114,9 @@ class Run:
                 member.process.end()
         self._loop.cancel_tasks()
 
-    def _make_verdict(self, failure: ViolationError | None) -> Verdict:
+    def _make_verdict(self, failure: BaseException | None) -> Verdict:
+        if failure is not None and not isinstance(failure, ViolationError):
+            failure = ViolationError("program", repr(failure)).with_traceback(failure.__traceback__)
         cluster = self.cluster
         return Verdict(
             seed=self._seed,
@@ -186,7 +134,6 @@ class Run:
             checker=failure.checker if failure else "",
             what=str(failure) if failure else "",
             tail=tuple(cluster.trace.tail) if failure else (),
-            exemptions=self._exemptions,
         )
 
     def _fail(self, error: BaseException) -> None:
@@ -214,82 +161,29 @@ class Run:
     # --- the run --------------------------------------------------------------------------------------------
 
     async def _run_phases(self) -> None:
-        cluster, profile = self.cluster, self._profile
+        cluster = self.cluster
         cluster.create()
         self._start_workload()
         self._nemesis.start()
-        if cluster.archive is not None:
-            cluster.spawn(cluster.archive.cause_faults())
-        if profile.self_repair:
-            cluster.spawn(self._repairs.watch())
-            cluster.spawn(self._repairs.cause_faults())
-        if profile.default_flags:
-            cluster.spawn(self._repairs.follow_advice())
-        await asyncio.sleep(profile.seconds)
-        if profile.self_repair and not await self._repairs.recover():
-            linearizability.check(cluster.oracle.operations)
-            cluster.trace.note("done: the cluster has no healthy majority, and has given no wrong answer")
-            self._exemptions = ("majority-lost",)
-            return
-        if profile.loses_majority:
-            await self._lose_majority()
+        await asyncio.sleep(self._profile.seconds)
         cluster.is_closing = True
-        for member in cluster.up:
-            member.end_maintenance()
-        self._check_sizes()
         self._nemesis.end()
         await self._settle()
         await self._final_requests()
         self._check_all()
-        if cluster.archive is not None:
-            await self._check_archive(cluster.archive)
-        if profile.keeps_log:  # without that, a member may need one snapshot after another
-            await catching_up.check(cluster, random.Random(self._dice.random()))
-            await self._settle()
-            self._check_stores(self._current_members())
         cluster.trace.note(f"done: revision {cluster.oracle.model.revision}")
 
     def _start_workload(self) -> None:
-        """Start the workload."""
-        cluster, profile, dice = self.cluster, self._profile, self._dice
-        self._clients = [
-            SimulatedClient(
-                cluster, f"c{number}", random.Random(dice.random()), user=(ROOT, WORKER)[number % 2]
-            )
-            for number in range(profile.clients)
-        ]
-        self._clients += [
-            SimulatedClient(cluster, f"r{number}", random.Random(dice.random()), only_reads=True)
-            for number in range(profile.readers)
-        ]
-        cluster.holders.extend(
-            Holder(cluster, f"h{number}", random.Random(dice.random())) for number in range(profile.leases)
-        )
-        for number in range(profile.watchers):
-            watcher = SimulatedWatcher(cluster, f"w{number}", number, random.Random(dice.random()))
-            cluster.watchers.append(watcher)
-            watcher.open()
-        work = [*(client.run() for client in self._clients), *(holder.run() for holder in cluster.holders)]
-        work += [Locker(cluster, n, random.Random(dice.random())).run() for n in range(profile.lockers)]
-        work += [
-            Maintainer(cluster, f"o{number}", random.Random(dice.random())).run()
-            for number in range(profile.maintainers)
-        ]
-        work += [
-            V2Client(cluster, f"v{number}", random.Random(dice.random()), self._v2_steps).run()
-            for number in range(profile.v2_clients)
-        ]
-        if profile.v2_clients:
-            self._v2_streams = V2Streams(cluster, random.Random(dice.random()))
-            work.append(self._v2_streams.run())
-        if profile.leases and not profile.small_steps:  # during long entries the lease clock stands still
-            cluster.spawn(Inspector(cluster).run())
-        if profile.users:
-            work.append(Administrator(cluster, random.Random(dice.random())).run())
-            work += [AccessClient(cluster, user, random.Random(dice.random())).run() for user in ("", WORKER)]
-        if profile.unusual_requests:
-            work.append(unusual.send_requests(cluster, random.Random(dice.random())))
-        self._tasks = [self._loop.create_task(self._report_errors(each)) for each in work]
+        self._tasks = [self._loop.create_task(self._report_errors(each)) for each in self._workload()]
+
+    def _workload(self) -> list[Coroutine[Any, Any, None]]:
+        """Return the work of each client."""
+        clients = [self._client(f"c{number}") for number in range(self._profile.clients)]
+        clients += [self._client(f"r{number}", only_reads=True) for number in range(self._profile.readers)]
+        return [client.run() for client in clients]
+
+    def _client(self, name: str, **options: Any) -> SimulatedClient:
+        return SimulatedClient(self.cluster, name, random.Random(self._dice.random()), **options)
 
     _tasks: Sequence["asyncio.Task[None]"] = ()
 
@@ -299,33 +193,6 @@ class Run:
         except Exception as error:  # a client that ends silently would check nothing
             self._fail(error)
 
-    async def _lose_majority(self) -> None:
-        """Kill all members at once. Start the one with the newest log as a cluster of its own."""
-        cluster = self.cluster
-        survivor = max(
-            self._current_members(), key=lambda member: cluster.raft_checker.newest_entry(member.id)
-        )
-        cluster.trace.fault(f"all members are killed, and only {survivor.name} comes back")
-        for member in cluster.members:
-            member.removed = True
-            if member.running is not None:
-                cluster.crashed(member, power=False)
-        survivor.removed = False
-        cluster.raft_checker.forget_uncommitted(survivor.id)
-        cluster.oracle.forced_id = survivor.id
-        survivor.start(alone=True)
-        await asyncio.sleep(ALONE_SECONDS)
-
-    def _check_sizes(self) -> None:
-        """Check that members stopped taking writes when the database reached its quota."""
-        profile = self._profile
-        if not profile.quota_bytes:
-            return
-        for member in self.cluster.up:
-            size = member.require().node.store.backend.quota_used_bytes
-            if size > profile.quota_bytes + QUOTA_MARGIN_BYTES:
-                raise ViolationError("quota", f"{member.name} holds {size} bytes")
-
     async def _settle(self) -> None:
         """Wait until all members have come back, applied everything, and written the commit index."""
         syncs = SETTLE_SYNCS
@@ -334,25 +201,17 @@ class Run:
         until = self._loop.now + SETTLE_SECONDS + syncs * self._profile.sync_seconds
         while True:
             await asyncio.sleep(0.5)
-            if self._has_settled():
+            if await self._has_settled():
                 return
-            if self.cluster.oracle.model.alarms and all(task.done() for task in self._tasks):
-                await self._repair()  # else no lease could expire
             if self._loop.now > until:
                 raise ViolationError(
                     "liveness", f"no agreement after the storm: {self._describe_unsettled()}"
                 )
 
-    async def _repair(self) -> None:
-        """Disarm all alarms, so that members accept every request."""
-        await Maintainer(self.cluster, "repair", random.Random(self._dice.random())).repair()
-
     def _describe_unsettled(self) -> str:
         """Describe what has not settled, for the failure message."""
         cluster = self.cluster
         parts = [f"{member.name} {member.describe()}" for member in cluster.members if member.starts]
-        parts += [f"lease {lease} is there" for lease in cluster.oracle.model.leases]
-        parts += [f"{watcher.name} waits" for watcher in cluster.watchers if not watcher.is_complete]
         parts += ["a client waits" for task in self._tasks if not task.done()]
         parts += [f"{member.name} has written commit {member.commit_in_files()}" for member in cluster.up]
         return "; ".join(parts)
@@ -360,7 +219,7 @@ class Run:
     def _current_members(self) -> list[SimulatedMember]:
         return [member for member in self.cluster.members if member.starts and not member.removed]
 
-    def _has_settled(self) -> bool:
+    async def _has_settled(self) -> bool:
         cluster = self.cluster
         leader = cluster.leader()
         if leader is None or not all(task.done() for task in self._tasks):
@@ -376,64 +235,42 @@ class Run:
                 return False  # it was removed, and stops in a moment
         if raft_of(leader.require()).log.last_index != last:
             return False
-        if cluster.oracle.model.leases or not all(watcher.is_complete for watcher in cluster.watchers):
-            return False
         return all(member.commit_in_files() == last for member in self._current_members())
 
     async def _final_requests(self) -> None:
         """Check that every member except learners accepts a write and answers a read."""
-        cluster = self.cluster
-        dice = random.Random(self._dice.random())
-        client = SimulatedClient(cluster, "last", dice, patience_seconds=LAST_PATIENCE_SECONDS)
+        client = self._client("last", patience_seconds=LAST_PATIENCE_SECONDS)
         if len(self._current_members()) > 1:  # a lone member's slow disk would cost a cluster its leader
             for member in self._current_members():
                 member.machine.sync_seconds = min(member.machine.sync_seconds, LAST_SYNC_SECONDS)
-        await self._repair()
+        await self._ask_members(client)
+        await self._settle()
+
+    async def _ask_members(self, client: SimulatedClient) -> None:
         for member in self._current_members():
             if not member.removed and not member.require().published.is_set():
                 await self._settle()  # an addition from the storm has waited until now
-            if member.removed or member.require().node.cluster.is_learner:
-                continue
-            if cluster.oracle.model.users.enabled:  # by a request that was applied after its timeout
-                await client.log_in(member)
-            for kind, request in (
-                ("put", PutRequest(key=b"k00", value=b"last.%s" % member.name.encode())),
-                ("read", RangeRequest(key=b"k", range_end=b"l")),
-            ):
-                outcome = await client.do(kind, request, member)
-                has_failed = not outcome.decided or outcome.refused or outcome.error
-                if has_failed and not member.removed:  # a removal from the storm may still have waited
-                    raise ViolationError("liveness", f"{member.name} does not answer a {kind}: {outcome}")
-        await self._settle()
+            if not (member.removed or member.require().node.cluster.is_learner):
+                await self._ask(client, member)
+
+    async def _ask(self, client: SimulatedClient, member: SimulatedMember) -> None:
+        for kind, request in (
+            ("put", PutRequest(key=b"k00", value=b"last.%s" % member.name.encode())),
+            ("read", RangeRequest(key=b"k", range_end=b"l")),
+        ):
+            outcome = await client.do(kind, request, member)
+            has_failed = not outcome.decided or outcome.refused or outcome.error
+            if has_failed and not member.removed:  # a removal from the storm may still have waited
+                raise ViolationError("liveness", f"{member.name} does not answer a {kind}: {outcome}")
 
     # --- the verdict ----------------------------------------------------------------------------------------
 
     def _check_all(self) -> None:
-        cluster = self.cluster
         there = self._current_members()
-        for watcher in cluster.watchers:
-            watcher.check_complete()
-        for holder in cluster.holders:
-            holder.check_ended()
-        if self._v2_streams is not None:
-            self._v2_streams.check()
         self._check_stores(there)
-        replaying.check(cluster, there, self.directory)
         self._check_membership(there)
-        undecided = linearizability.check(cluster.oracle.operations) + linearizability.check_steps(
-            self._v2_steps
-        )
-        cluster.trace.note(f"registers: {undecided} undecided")
-
-    async def _check_archive(self, archive: SimulatedArchive) -> None:
-        dice = random.Random(self._dice.random())
-        client = SimulatedClient(self.cluster, "archived", dice, patience_seconds=LAST_PATIENCE_SECONDS)
-        member = next(one for one in self._current_members() if not one.require().node.cluster.is_learner)
-        if self.cluster.oracle.model.users.enabled:
-            await client.log_in(member)
-        await archive.check(lambda: client.do("put", PutRequest(key=b"k00", value=b"archived"), member))
-        await self._settle()
-        await archive.check_restores(self.directory)
+        undecided = linearizability.check(self.cluster.oracle.operations)
+        self.cluster.trace.note(f"registers: {undecided} undecided")
 
     def _check_stores(self, there: Sequence[SimulatedMember]) -> None:
         """Check that every store holds the model's keys and that all stores have the same hash."""

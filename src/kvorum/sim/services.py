@@ -1,7 +1,7 @@
 """The client API of a simulated member: its real services (``api/v3``), called without a connection.
 
 A call carries the request's bytes and metadata, and returns the response's bytes or an error. Only unary
-calls are served here. Watches use the hub directly (``clients/watches.py``).
+calls are served here. Watches use the hub directly.
 """
 
 from collections.abc import Callable, Hashable
@@ -33,7 +33,7 @@ from kvorum.proto.wire import read_varint
 from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED
 from kvorum.server.node import Node
 from kvorum.server.passwords import PasswordHasher
-from kvorum.sim.faults.memory import InjectedMemoryError
+from kvorum.sim.parts import InjectedMemoryError
 from kvorum.telemetry.logging import Logger
 
 Answer = Callable[[str, bytes], None]

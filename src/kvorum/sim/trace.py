@@ -21,10 +21,6 @@ class ViolationError(Exception):
         self.checker: Final = checker
 
 
-class HistoryLostError(Exception):
-    """The faults have taken a committed entry from all disks. The run ends, but has not failed."""
-
-
 @final
 class Trace:
     """The trace of one run. ``echo`` also receives each line at once."""

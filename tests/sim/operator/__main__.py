@@ -1,4 +1,4 @@
-"""The command line: ``python -m tests.sim.operator`` has the options of ``python -m kvorum.sim``."""
+"""The command line: ``python -m tests.sim.operator`` has the options of ``python -m tests.sim``."""
 
 import sys
 

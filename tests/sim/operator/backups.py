@@ -6,7 +6,6 @@ from pathlib import Path
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.member.migrate import new_cluster
 from kvorum.member.start.initial_cluster import initial_members
-from kvorum.sim.member import SimulatedMember
 from kvorum.sim.platform import programs
 from kvorum.sim.platform.machine import SEGMENT_BYTES
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
@@ -14,19 +13,22 @@ from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot import export_bbolt
 from kvorum.storage.snapshot.import_bbolt import import_database
+from tests.sim.storms.member import StormMember
 
 
-def save(member: SimulatedMember, backup: Path) -> bytes:
+def save(member: StormMember, backup: Path) -> bytes:
     """Write a backup of a running member, and return its content."""
     database = str(member.config.database_path)
     with backup.open("wb") as file:
         arguments = "none", database, INITIAL_MAP_BYTES, *FileIdentity.of(database), file.fileno()
-        code, _, errors = programs.run(["-m", export_bbolt.__name__, *map(str, arguments)], b"")
+        code, _, errors = programs.run(
+            programs.PROGRAMS, ["-m", export_bbolt.__name__, *map(str, arguments)], b""
+        )
     assert not code, errors
     return backup.read_bytes()
 
 
-def restore(member: SimulatedMember, backup: Path) -> None:
+def restore(member: StormMember, backup: Path) -> None:
     """Replace the files of a stopped member by those of a new cluster with its flags."""
     config, database = member.config, str(member.config.database_path)
     member.volume.wipe()

@@ -25,10 +25,10 @@ from kvorum.member.peer_callbacks import PeerCallbacks
 from kvorum.member.scrub import record
 from kvorum.member.self_repair import admission_planner
 from kvorum.sim.bugs.bug import Bug
-from kvorum.sim.bugs.bug_patches import Function, always_false, do_nothing
-from kvorum.sim.bugs.repair_patches import always_true
+from kvorum.sim.bugs.bug_patches import Function, do_nothing
 from kvorum.storage import own_directory
 from tests.sim.operator.profile import OPERATOR_DEFAULTS, OperatorProfile
+from tests.sim.storms.bugs.bug_patches import always_false, always_true
 
 _bug: Final = partial(Bug, base=OperatorProfile())
 

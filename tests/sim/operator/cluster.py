@@ -3,15 +3,15 @@
 from typing import Any, final
 
 from kvorum.member.start.bootstrap import JoinedCluster
-from kvorum.sim.cluster import SimulatedCluster
-from kvorum.sim.member import SimulatedMember
 from tests.sim.operator.plain_start import find_cluster
 from tests.sim.operator.profile import OperatorProfile
 from tests.sim.operator.unchecked import UncheckedRaft, UncheckedRepairs
+from tests.sim.storms.cluster import StormCluster
+from tests.sim.storms.member import StormMember
 
 
 @final
-class OperatorCluster(SimulatedCluster):
+class OperatorCluster(StormCluster):
     """A cluster that may have several histories, and members that stand for etcd."""
 
     profile: OperatorProfile
@@ -22,6 +22,6 @@ class OperatorCluster(SimulatedCluster):
         self.raft_checker = UncheckedRaft(self.trace, self.by_id, self.profile.members)
         self.repair_checker = UncheckedRepairs(self)
 
-    def cluster_to_join(self, member: SimulatedMember) -> JoinedCluster | None:
+    def cluster_to_join(self, member: StormMember) -> JoinedCluster | None:
         """Return the cluster that etcd would join. Raises BootstrapError."""
         return find_cluster(self, member)

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.errors import EtcdError
-from kvorum.sim.member import SimulatedMember
 from tests.sim.operator.hosts import Hosts
+from tests.sim.storms.member import StormMember
 
 _COMMAND_SECONDS: Final = 1.0
 """A command always takes this long, so that paired runs stay in step."""
@@ -27,24 +27,24 @@ async def _send(hosts: Hosts, change: Callable[[Reconfigure], Coroutine[Any, Any
     await asyncio.sleep(_COMMAND_SECONDS)
 
 
-def _urls(host: SimulatedMember) -> list[str]:
+def _urls(host: StormMember) -> list[str]:
     return list(map(str, host.config.advertise_peer_urls))
 
 
-async def member_remove(hosts: Hosts, host: SimulatedMember) -> None:
+async def member_remove(hosts: Hosts, host: StormMember) -> None:
     """Remove a host's member."""
     hosts.note(f"operator: removes {host.name}")
     await _send(hosts, lambda members: members.remove_member(host.id))
 
 
-async def member_add(hosts: Hosts, host: SimulatedMember) -> None:
+async def member_add(hosts: Hosts, host: StormMember) -> None:
     """Add a voter, and give its host the flag for joining."""
     hosts.note(f"operator: adds {host.name}")
     await _send(hosts, lambda members: members.add_member(_urls(host), is_learner=False))
     host.config = replace(host.config, initial_cluster_state="existing")
 
 
-async def member_update(hosts: Hosts, host: SimulatedMember) -> None:
+async def member_update(hosts: Hosts, host: StormMember) -> None:
     """Put a host's current address into the member list."""
 
     async def update(members: Reconfigure) -> None:

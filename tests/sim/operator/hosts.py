@@ -9,10 +9,10 @@ from dataclasses import dataclass, field, replace
 from typing import Final, final
 
 from kvorum.base.urls import parse_url
-from kvorum.sim.member import SimulatedMember
-from kvorum.sim.platform.volume import VolumeCopy
 from kvorum.sim.trace import ViolationError
 from tests.sim.operator.cluster import OperatorCluster
+from tests.sim.storms.member import StormMember
+from tests.sim.storms.platform.volume import VolumeCopy
 
 
 def keys_in(content: bytes) -> set[bytes]:
@@ -20,12 +20,12 @@ def keys_in(content: bytes) -> set[bytes]:
     return set(re.findall(rb"write-\d{5}", content))
 
 
-def initial_cluster(hosts: list[SimulatedMember]) -> str:
+def initial_cluster(hosts: list[StormMember]) -> str:
     """Return the ``--initial-cluster`` that lists these hosts."""
     return ",".join(f"{host.config.name}={host.config.advertise_peer_urls[0]}" for host in hosts)
 
 
-def _is_leader(host: SimulatedMember) -> bool:
+def _is_leader(host: StormMember) -> bool:
     return host.running is not None and host.running.parts.raft.is_leader
 
 
@@ -68,13 +68,13 @@ class Hosts:
         self.note: Final = cluster.trace.fault
         self.members: Final = list(cluster.members)
         """The hosts that should be voters."""
-        self.clones: Final[list[SimulatedMember]] = []
-        self.separate: Final[dict[SimulatedMember, set[bytes]]] = {}
+        self.clones: Final[list[StormMember]] = []
+        self.separate: Final[dict[StormMember, set[bytes]]] = {}
         """The hosts that are meant to be clusters of their own, each with the keys that it may serve."""
-        self._mounted: Final[dict[SimulatedMember, dict[str, bytes]]] = {}
+        self._mounted: Final[dict[StormMember, dict[str, bytes]]] = {}
         """The content of the volumes that were mounted over running members."""
-        self.stopped: Final[dict[SimulatedMember, None]] = {}
-        self.volumes: Final[dict[SimulatedMember, tuple[VolumeCopy, set[bytes]]]] = {}
+        self.stopped: Final[dict[StormMember, None]] = {}
+        self.volumes: Final[dict[StormMember, tuple[VolumeCopy, set[bytes]]]] = {}
         """The volumes that are not mounted, each with its keys."""
         self.excused: Final[set[bytes]] = set()
         """The keys that the cluster may lose."""
@@ -93,7 +93,7 @@ class Hosts:
         """Whether a majority has all its data, and only one history exists."""
         return not (self.has_lost_majority or self.round.is_forked)
 
-    def some(self, count: int = 0) -> list[SimulatedMember]:
+    def some(self, count: int = 0) -> list[StormMember]:
         """Return so many members in random order, or any number of them."""
         return self.dice.sample(self.members, count or self.dice.randint(1, len(self.members)))
 
@@ -107,7 +107,7 @@ class Hosts:
 
     # --- processes ------------------------------------------------------------------------------------------
 
-    def _supervise(self, host: SimulatedMember) -> None:
+    def _supervise(self, host: StormMember) -> None:
         def restart() -> None:
             if host.process is not None or host in self.stopped or self.cluster.is_over:
                 return
@@ -120,7 +120,7 @@ class Hosts:
 
         self.cluster.loop.call_later(self.cluster.dice.uniform(0.05, 1.0), restart)
 
-    def stop(self, *hosts: SimulatedMember) -> None:
+    def stop(self, *hosts: StormMember) -> None:
         """End processes until the operator starts them."""
         for host in hosts:
             self.stopped[host] = None
@@ -129,7 +129,7 @@ class Hosts:
                 host.crash(power=False)
             self.abandon_hidden_files(host)
 
-    def start(self, *hosts: SimulatedMember, is_forced: bool = False) -> None:
+    def start(self, *hosts: StormMember, is_forced: bool = False) -> None:
         """Start the processes that do not run."""
         for host in hosts:
             self.stopped.pop(host, None)
@@ -142,7 +142,7 @@ class Hosts:
                 if host not in self.separate:  # whose supervisor repeats a refused start
                     host.config = replace(host.config, force_new_cluster=False)
 
-    def force(self, host: SimulatedMember) -> None:
+    def force(self, host: StormMember) -> None:
         """Restart a member once with ``--force-new-cluster``."""
         self.round.has_new_ids = True
         self.stop(host)
@@ -150,12 +150,12 @@ class Hosts:
 
     # --- volumes --------------------------------------------------------------------------------------------
 
-    def keys_of(self, host: SimulatedMember) -> set[bytes]:
+    def keys_of(self, host: StormMember) -> set[bytes]:
         """Return the keys in a host's log and database."""
         return keys_in(host.volume.stored_bytes())
 
     @contextmanager
-    def changing(self, host: SimulatedMember, what: str) -> Iterator[None]:
+    def changing(self, host: StormMember, what: str) -> Iterator[None]:
         """Excuse the keys whose last undamaged copy is on a disk before a change, and not after it."""
         self._change(f"{host.name} {what}")
         before = self.keys_of(host)
@@ -167,21 +167,21 @@ class Hosts:
         kept = [self.keys_of(one) for one in self.members if one.name not in self.round.damaged]
         self.excused.update(keys.difference(*kept, *(its for _, its in self.volumes.values())))
 
-    def wipe(self, host: SimulatedMember) -> None:
+    def wipe(self, host: StormMember) -> None:
         """Stop a member, and destroy its files."""
         self.stop(host)
         self.round.lost.add(host.name)
         with self.changing(host, "gets an empty disk"):
             host.volume.wipe()
 
-    def unmount(self, host: SimulatedMember) -> None:
+    def unmount(self, host: StormMember) -> None:
         """Leave a stopped member with an empty mount point."""
         self._change(f"{host.name} lacks its volume")
         self.volumes[host] = host.volume.copy(), self.keys_of(host)
         self.round.unmounted.add(host.name)
         host.volume.wipe()
 
-    def mount(self, host: SimulatedMember) -> None:
+    def mount(self, host: StormMember) -> None:
         """Mount a host's volume, even if its member runs on the files below the mount point."""
         with self.changing(host, "gets its volume mounted"):
             volume, _ = self.volumes.pop(host)
@@ -191,12 +191,12 @@ class Hosts:
                 host.volume.cover(volume)
                 self._mounted[host] = host.volume.visible_files()
 
-    def uncover(self, host: SimulatedMember) -> None:
+    def uncover(self, host: StormMember) -> None:
         """Unmount a volume that hides the files of a running member."""
         self._change(f"unmounts the volume of {host.name}")
         host.volume.uncover()
 
-    def abandon_hidden_files(self, host: SimulatedMember) -> None:
+    def abandon_hidden_files(self, host: StormMember) -> None:
         """Note that a process is killed below a mount. The next one cannot know of the hidden files."""
         if host.volume.hidden is not None:
             self.round.lost.add(host.name)
@@ -211,11 +211,11 @@ class Hosts:
 
     # --- links ----------------------------------------------------------------------------------------------
 
-    def reached_by(self, host: SimulatedMember) -> list[SimulatedMember]:
+    def reached_by(self, host: StormMember) -> list[StormMember]:
         """Return the members to which a host has a link, and itself."""
         return [one for one in self.members if not self.cluster.network.is_cut(host.address, one.address)]
 
-    def give_new_address(self, host: SimulatedMember) -> None:
+    def give_new_address(self, host: StormMember) -> None:
         """Move a stopped host to another address, and put that into the flags of all members."""
         name = self.cluster.moved_to[host.name] = f"{host.name}-{host.starts}.sim"
         self._change(f"{host.name} gets a new address")
@@ -228,14 +228,14 @@ class Hosts:
         for host in self.members:
             host.config = replace(host.config, initial_cluster=initial_cluster(self.members))
 
-    def isolate(self, host: SimulatedMember) -> None:
+    def isolate(self, host: StormMember) -> None:
         """Cut all links of a host."""
         self._change(f"{host.name} is isolated")
         for other in self.cluster.members:
             if other is not host:
                 self.cluster.network.cuts |= {(host.address, other.address), (other.address, host.address)}
 
-    def bring_back(self, host: SimulatedMember) -> bool:
+    def bring_back(self, host: StormMember) -> bool:
         """Connect a host, mount its volume, and start it. Returns whether anything was missing."""
         network = self.cluster.network
         cuts = {link for link in network.cuts if host.address in link}

@@ -5,11 +5,11 @@ Kvorum's own members always run the checks of ``member/integrity/``. ``--default
 
 from kvorum.member.start.bootstrap import BootstrapError, JoinedCluster
 from kvorum.member.start.initial_cluster import initial_members
-from kvorum.sim.cluster import SimulatedCluster
-from kvorum.sim.member import SimulatedMember
+from tests.sim.storms.cluster import StormCluster
+from tests.sim.storms.member import StormMember
 
 
-def find_cluster(cluster: SimulatedCluster, host: SimulatedMember) -> JoinedCluster | None:
+def find_cluster(cluster: StormCluster, host: StormMember) -> JoinedCluster | None:
     """Return the cluster that an empty member joins, or None if it founds one. Raises BootstrapError."""
     config = host.config
     configured = initial_members(config.initial_members(), config.initial_cluster_token)

@@ -4,7 +4,7 @@ import random
 from dataclasses import dataclass, replace
 from typing import Any, Final, final
 
-from kvorum.sim.profile import Profile
+from tests.sim.storms.profile import StormProfile
 
 OPERATOR_TASKS: Final = (
     "move", "old_copy", "roll_back", "roll_back_unseen", "mount_late", "never_mount", "clone", "restore",
@@ -20,7 +20,7 @@ OPERATOR_DEFAULTS: Final[dict[str, Any]] = {
 
 @final
 @dataclass(frozen=True)
-class OperatorProfile(Profile):
+class OperatorProfile(StormProfile):
     """The parameters of a run in which an operator replaces the clients and the faults of a storm."""
 
     operator_tasks: tuple[str, ...] = ()

@@ -6,13 +6,13 @@ from typing import Final, final
 
 from kvorum.base.procedures import rejoin_member
 from kvorum.member.integrity.advice import Explanation, Remedy, RemedyKind
-from kvorum.sim.member import SimulatedMember
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.layout import IDENTITY_FILE
 from kvorum.telemetry.problems import Problem
 from tests.sim.operator.commands import member_remove, member_update
 from tests.sim.operator.hosts import Hosts
 from tests.sim.operator.writes import WriteChecker
+from tests.sim.storms.member import StormMember
 
 READING_SECONDS: Final = 5.0
 """For so long, neither the hosts nor the advice must change before the operator acts."""
@@ -26,7 +26,7 @@ _ABOUT_ITSELF: Final = (
 )
 
 
-def _advice_of(host: SimulatedMember) -> Explanation | None:
+def _advice_of(host: StormMember) -> Explanation | None:
     if host.exits_as_removed and rejoin_member(host.config.name) in host.exit_advice:
         return Explanation(
             "it was removed", (Remedy(RemedyKind.EMPTY, (host.config.name,), host.exit_advice),)
@@ -35,13 +35,13 @@ def _advice_of(host: SimulatedMember) -> Explanation | None:
     return next((one.why for one in waits if one.why.remedies), None)
 
 
-def _problems(host: SimulatedMember) -> list[Problem]:
+def _problems(host: StormMember) -> list[Problem]:
     if host.running is not None:
         return list(host.running.node.problems.current())
     return [] if host.self_repair is None else list(host.self_repair.shell.problems.current())
 
 
-def _has_printed(host: SimulatedMember, advice: Explanation) -> bool:
+def _has_printed(host: StormMember, advice: Explanation) -> bool:
     return advice.advice in (host.exit_advice, *(problem.advice for problem in _problems(host)))
 
 
@@ -56,7 +56,7 @@ class Remedies:
     def __init__(self, hosts: Hosts, writes: WriteChecker) -> None:
         self._hosts: Final = hosts
         self._writes: Final = writes
-        self._last: dict[SimulatedMember, tuple[Remedy, ...]] = {}
+        self._last: dict[StormMember, tuple[Remedy, ...]] = {}
         self._since = 0.0
 
     def follow(self) -> None:
@@ -98,7 +98,7 @@ class Remedies:
                 what = f"{one.name} advises {_text(last[one])}, but {other.name} {_text(last[other])}"
                 raise ViolationError("same-advice", what)
 
-    def _take(self, host: SimulatedMember, remedy: Remedy, why: Explanation) -> bool:
+    def _take(self, host: StormMember, remedy: Remedy, why: Explanation) -> bool:
         """Carry out a remedy, and return whether it applies."""
         hosts, cause = self._hosts, why.cause
         named = [one for one in hosts.members if one.config.name in remedy.names]
@@ -137,14 +137,14 @@ class Remedies:
                 return False
         return True
 
-    def _force(self, host: SimulatedMember) -> None:
+    def _force(self, host: StormMember) -> None:
         """Force a member. If its last start was forced too, do what ``REPEATED_FORCE`` would advise."""
         if host.self_repair is not None and host.self_repair.shell.records.identity().was_forced:
             self._hosts.stop(host)
             host.volume.unlink(str(host.config.member_path / IDENTITY_FILE))
         self._hosts.force(host)
 
-    def _forced_by_mistake(self, host: SimulatedMember, why: Explanation) -> list[SimulatedMember]:
+    def _forced_by_mistake(self, host: StormMember, why: Explanation) -> list[StormMember]:
         """Return the members that a removed one offers to stop instead, if it has more writes than they."""
         hosts, required = self._hosts, self._writes.required
         if not hosts.round.is_forked or (offer := re.search(r"stop (.*?) instead", why.advice)) is None:
@@ -176,7 +176,7 @@ class Remedies:
         kept = max(groups, key=lambda group: max(len(hosts.keys_of(one) & required) for one in group))
         self._empty([one for group in groups for one in group if one not in kept], cause)
 
-    def _empty(self, members: list[SimulatedMember], cause: str) -> None:
+    def _empty(self, members: list[StormMember], cause: str) -> None:
         """Move directories away. That may cost writes only if the operator has caused a second history."""
         hosts = self._hosts
         if hosts.is_healthy:

@@ -7,7 +7,6 @@ from typing import Final, final
 
 from kvorum.member.integrity.states import DataState
 from kvorum.member.start.bootstrap import Bootstrap, Machine
-from kvorum.sim.member import SimulatedMember
 from kvorum.sim.parts import silent_log
 from kvorum.sim.platform.machine import SEGMENT_BYTES
 from kvorum.sim.trace import ViolationError
@@ -19,6 +18,7 @@ from tests.sim.operator.remedies import Remedies
 from tests.sim.operator.situation import HostSituation
 from tests.sim.operator.tasks import EXCHANGE_SECONDS, OBSERVED_SECONDS, OperatorTasks
 from tests.sim.operator.writes import WriteChecker
+from tests.sim.storms.member import StormMember
 
 RECOVERY_SECONDS: Final = 120.0
 """The time after a task within which all members must vote again. Several remedies may be needed."""
@@ -26,7 +26,7 @@ ABSENCE_SECONDS: Final = (1.0, 4.0, 8.0, 18.0)
 """After one of these times, the operator brings back a host although no member has asked for that."""
 
 
-def _has_recovered(host: SimulatedMember) -> bool:
+def _has_recovered(host: StormMember) -> bool:
     is_running = host.self_repair is not None and host.self_repair.shell.state is DataState.RUNNING
     return is_running and host.volume.hidden is None
 
@@ -77,7 +77,7 @@ class Rounds:
         outcome.loses_by_chance, outcome.has_witness = hosts.round.is_rollback_hidden, hosts.round.has_witness
         outcome.next_choice = hosts.dice.random()
 
-    async def _elect(self, host: SimulatedMember) -> None:
+    async def _elect(self, host: StormMember) -> None:
         """Make a host the leader of a cluster that serves, so that both runs of a pair begin alike."""
         cluster = self._cluster
         while cluster.loop.now < RECOVERY_SECONDS:
@@ -101,7 +101,7 @@ class Rounds:
                     self._cluster.spawn(self._sample(host, first_ids.get(host, 0), outcome.seconds[-1]))
             await asyncio.sleep(1.0)
 
-    async def _sample(self, host: SimulatedMember, first_id: int, samples: dict[str, Sample]) -> None:
+    async def _sample(self, host: StormMember, first_id: int, samples: dict[str, Sample]) -> None:
         situation = HostSituation(self._hosts, host, first_id)
         samples[host.name] = situation.sample(await self._writes.sample(host))
 
@@ -111,7 +111,7 @@ class Rounds:
                 self._found_as_etcd(host)
         self._hosts.start(*self._hosts.members)
 
-    def _found_as_etcd(self, host: SimulatedMember) -> None:
+    def _found_as_etcd(self, host: StormMember) -> None:
         disk, dice = host.machine.disk, host.machine.dice
         machine = Machine(disk, SEGMENT_BYTES, dice.randrange, lambda raft: raft, host.machine.database.sync)
         Bootstrap(host.config, silent_log(), clock=self._cluster.loop.time, machine=machine).begin(
@@ -157,7 +157,7 @@ class Rounds:
             await member_remove(hosts, gone[0])
         return bool(extra)
 
-    def _check_ids(self, before: dict[SimulatedMember, int]) -> None:
+    def _check_ids(self, before: dict[StormMember, int]) -> None:
         done = self._hosts.round
         if self._hosts.is_healthy and not done.has_new_ids:
             for host, member_id in before.items():

@@ -8,7 +8,7 @@ from typing import Final, final
 from unittest.mock import patch
 
 from kvorum.sim.cli import SimulatorCommand
-from kvorum.sim.run import Run, Verdict
+from kvorum.sim.run import Verdict
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.own_directory import check_not_replaced
 from kvorum.storage.wal.memdisk import MemoryDisk
@@ -17,6 +17,7 @@ from tests.sim.operator.bugs import OPERATOR_BUGS
 from tests.sim.operator.cluster import OperatorCluster
 from tests.sim.operator.profile import OperatorProfile, draw_operator, draw_paired
 from tests.sim.operator.rounds import Rounds
+from tests.sim.storms.run import StormRun
 
 
 @contextmanager
@@ -38,7 +39,7 @@ def _guarded_disks() -> Iterator[None]:
 
 
 @final
-class OperatorRun(Run):
+class OperatorRun(StormRun):
     """A run whose phases are the operator's rounds."""
 
     cluster_type = OperatorCluster
@@ -57,7 +58,7 @@ class OperatorRun(Run):
         if verdict.checker or not profile.paired:
             return verdict
         control = OperatorRun(self._seed, replace(profile, self_repair=False), self._echo)
-        if (control_verdict := Run.verdict(control)).checker:
+        if (control_verdict := StormRun.verdict(control)).checker:
             return control_verdict
         try:
             return replace(verdict, exemptions=comparison.compare(self._outcome, control._outcome))

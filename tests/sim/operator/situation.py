@@ -3,16 +3,16 @@
 from typing import Final, final
 
 from kvorum.member.integrity.states import DataState
-from kvorum.sim.member import SimulatedMember
 from tests.sim.operator.comparison import Sample, Service
 from tests.sim.operator.hosts import Hosts
+from tests.sim.storms.member import StormMember
 
 
-def _can_describe_log(host: SimulatedMember) -> bool:
+def _can_describe_log(host: StormMember) -> bool:
     return host.config.auto_repair and host.volume.exists(str(host.config.wal_path))
 
 
-def _has_left_all(host: SimulatedMember) -> bool:
+def _has_left_all(host: StormMember) -> bool:
     return host.running is not None and len(host.running.node.cluster.members) == 1
 
 
@@ -20,7 +20,7 @@ def _has_left_all(host: SimulatedMember) -> bool:
 class HostSituation:
     """A host among the others at the start of a client's request. ``first_id`` is its ID before the task."""
 
-    def __init__(self, hosts: Hosts, host: SimulatedMember, first_id: int) -> None:
+    def __init__(self, hosts: Hosts, host: StormMember, first_id: int) -> None:
         self._hosts: Final = hosts
         self._host: Final = host
         self._first_id: Final = first_id

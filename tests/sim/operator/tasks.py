@@ -12,7 +12,6 @@ from typing import Final, final
 
 from kvorum.member.integrity.advice import UNCERTAIN_FORCE
 from kvorum.proto.rpc_pb2 import RangeRequest
-from kvorum.sim.member import SimulatedMember
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.layout import IDENTITY_FILE
 from kvorum.storage.mvcc.store import Store
@@ -21,6 +20,7 @@ from tests.sim.operator.commands import member_add, member_remove, member_update
 from tests.sim.operator.comparison import TOLERATED_SECONDS, Service
 from tests.sim.operator.hosts import Hosts, initial_cluster, keys_in
 from tests.sim.operator.writes import NOTICE_SECONDS, WriteChecker
+from tests.sim.storms.member import StormMember
 
 EXCHANGE_SECONDS: Final = 3.0
 """After so long, all members have seen each other's state."""
@@ -41,7 +41,7 @@ class OperatorTasks:
     def _maybe(self) -> bool:
         return self._dice.random() < 0.5
 
-    def _majority(self) -> list[SimulatedMember]:
+    def _majority(self) -> list[StormMember]:
         return self._hosts.some(len(self._hosts.members) // 2 + 1)
 
     async def _accident(self, *, may_harm: bool = True) -> None:
@@ -68,13 +68,13 @@ class OperatorTasks:
                 hosts.start(host)
         await hosts.pause()
 
-    def _cut_power(self, host: SimulatedMember, during: object) -> None:
+    def _cut_power(self, host: StormMember, during: object) -> None:
         if host.process is not None and self._hosts.round is during and not self._cluster.is_over:
             self._hosts.changed_at = self._cluster.loop.now
             self._cluster.crashed(host, power=True)
             self._hosts.abandon_hidden_files(host)
 
-    async def _each(self, members: list[SimulatedMember], work: Callable[[SimulatedMember], None]) -> None:
+    async def _each(self, members: list[StormMember], work: Callable[[StormMember], None]) -> None:
         """Change the files of some members, which stop together or one after the other."""
         if self._maybe():
             self._hosts.stop(*members)
@@ -86,7 +86,7 @@ class OperatorTasks:
 
     # --- directories ----------------------------------------------------------------------------------------
 
-    def _copy(self, host: SimulatedMember) -> None:
+    def _copy(self, host: StormMember) -> None:
         self._hosts.round.copied.add(host.name)
         with self._hosts.changing(host, "is copied to a new disk"):
             host.volume.restore(host.volume.copy(), leaves_trace=True)
@@ -103,7 +103,7 @@ class OperatorTasks:
         await hosts.pause()
         await self._accident(may_harm=False)
 
-        def put_back(host: SimulatedMember) -> None:
+        def put_back(host: StormMember) -> None:
             hosts.round.lost.add(host.name)
             with hosts.changing(host, "gets an old copy of its files"):
                 host.volume.restore(copies[host], leaves_trace=True)
@@ -118,7 +118,7 @@ class OperatorTasks:
         """Return a majority to a snapshot while the others are down. That may lose writes."""
         await self._roll_back(self._majority(), peers_know=False)
 
-    async def _roll_back(self, members: list[SimulatedMember], *, peers_know: bool) -> None:
+    async def _roll_back(self, members: list[StormMember], *, peers_know: bool) -> None:
         hosts = self._hosts
         copies = {host: host.volume.copy() for host in members}
         if self._maybe() and (leader := self._cluster.leader()):  # so that a term is used twice
@@ -189,7 +189,7 @@ class OperatorTasks:
             hosts.note(f"operator: makes room on {host.name}")
             host.machine.keep_full(False)
 
-    def _new_clone(self, *, has_own_address: bool) -> SimulatedMember:
+    def _new_clone(self, *, has_own_address: bool) -> StormMember:
         hosts, (original,) = self._hosts, self._hosts.some(1)
         clone = self._cluster.new_twin(original, has_own_address=has_own_address)
         clone.config = replace(clone.config, initial_cluster_token=original.config.initial_cluster_token)
@@ -236,7 +236,7 @@ class OperatorTasks:
             hosts.round.lost
         )  # that host may join the new cluster before its restore
 
-        def restore(host: SimulatedMember) -> None:
+        def restore(host: StormMember) -> None:
             host.config = replace(host.config, initial_cluster_token=token)
             with hosts.changing(host, f"is restored with the token {token}"):
                 writes.overwritten.update(hosts.keys_of(host) - writes.restored)
@@ -367,7 +367,7 @@ class OperatorTasks:
             if not are_together:
                 await hosts.pause()
 
-    async def _put_in_step(self, host: SimulatedMember) -> None:
+    async def _put_in_step(self, host: StormMember) -> None:
         """Write a key. That takes equally long in both runs of a pair."""
         await asyncio.gather(self._writes.put(host), asyncio.sleep(self._cluster.profile.patience_seconds))
 
@@ -414,7 +414,7 @@ class OperatorTasks:
     # --- second clusters ------------------------------------------------------------------------------------
 
     async def _run_second_cluster(
-        self, host: SimulatedMember, *, is_forced: bool, is_dialed: bool = False
+        self, host: StormMember, *, is_forced: bool, is_dialed: bool = False
     ) -> None:
         """Run a host as a cluster of its own, and write to it. Only members that dial it may stop."""
         hosts = self._hosts

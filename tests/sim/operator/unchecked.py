@@ -2,13 +2,13 @@
 
 from typing import TYPE_CHECKING, final
 
-from kvorum.sim.checkers.raft_invariants import RaftChecker
-from kvorum.sim.checkers.self_repair import RepairChecker
 from kvorum.sim.trace import ViolationError
+from tests.sim.storms.checkers.lost_data import StormRaftChecker
+from tests.sim.storms.checkers.self_repair import RepairChecker
 
 if TYPE_CHECKING:
     from kvorum.raft.types import Message
-    from kvorum.sim.member import SimulatedMember
+    from tests.sim.storms.member import StormMember
 
 
 def _ignore(*_arguments: object, **_options: object) -> None:
@@ -16,12 +16,12 @@ def _ignore(*_arguments: object, **_options: object) -> None:
 
 
 @final
-class UncheckedRaft(RaftChecker):
+class UncheckedRaft(StormRaftChecker):
     """Accepts terms and indexes that are used twice."""
 
     started = durable = syncs_database = installed = configured = _ignore
 
-    def check(self, member: "SimulatedMember") -> None:
+    def check(self, member: "StormMember") -> None:
         """Count a step, and note a new leader."""
         self.steps += 1
         raft = None if member.running is None else member.running.parts.raft
@@ -29,7 +29,7 @@ class UncheckedRaft(RaftChecker):
             self.leaders[raft.term] = member.id
             self._trace.note(f"{member.name} leads term {raft.term}")
 
-    def sent(self, _member: "SimulatedMember", _message: "Message") -> None:
+    def sent(self, _member: "StormMember", _message: "Message") -> None:
         """Count a message."""
         self.messages += 1
 
@@ -45,7 +45,7 @@ class UncheckedRepairs(RepairChecker):
     started = _ignore
     _has_forced = False
 
-    def opens(self, member: "SimulatedMember", *, is_forced: bool, **_options: object) -> None:
+    def opens(self, member: "StormMember", *, is_forced: bool, **_options: object) -> None:
         """Check that a member opens its own files, and forces them if it has the flag."""
         self._has_forced |= is_forced
         if member.volume.hidden is not None:
@@ -54,6 +54,6 @@ class UncheckedRepairs(RepairChecker):
         if member.self_repair is not None and member.self_repair.has_force_flag and not self._has_forced:
             raise ViolationError("force-ignored", f"{member.name} neither obeys nor refuses a forced start")
 
-    def is_harmed(self, _member: "SimulatedMember") -> bool:
+    def is_harmed(self, _member: "StormMember") -> bool:
         """Return True, so that any member may refuse to start. It must still serve in the end."""
         return True

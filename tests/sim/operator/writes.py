@@ -8,10 +8,10 @@ from typing import Final, final
 from kvorum.member.integrity.states import HISTORY
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest, RangeResponse
 from kvorum.sim.clients.kv import METHODS, Connection
-from kvorum.sim.member import SimulatedMember
 from kvorum.sim.trace import ViolationError
 from tests.sim.operator.comparison import Service
 from tests.sim.operator.hosts import Hosts
+from tests.sim.storms.member import StormMember
 
 NOTICE_SECONDS: Final = 5.0
 """The time after a start or a new link within which members must have compared their histories."""
@@ -40,9 +40,9 @@ class WriteChecker:
         """During a restore, the keys that restored hosts had beyond the backup."""
         self._foreign: Final[set[bytes]] = set()
         """The keys that were sent to a second cluster."""
-        self._unreported: dict[tuple[SimulatedMember, SimulatedMember], float] = {}
+        self._unreported: dict[tuple[StormMember, StormMember], float] = {}
         """Since when two members serve different histories, and do not both report that."""
-        self._removed_since: dict[SimulatedMember, float] = {}
+        self._removed_since: dict[StormMember, float] = {}
         """Since when a member serves although it reaches a peer that has removed it."""
 
     @property
@@ -50,13 +50,13 @@ class WriteChecker:
         """The keys that the cluster must have."""
         return self.acknowledged - self._hosts.excused
 
-    async def _call(self, host: SimulatedMember, kind: str, body: bytes) -> bytes | None:
+    async def _call(self, host: StormMember, kind: str, body: bytes) -> bytes | None:
         outcome = await self._connection.call(
             host, METHODS[kind], body, self._cluster.profile.patience_seconds
         )
         return outcome.body if outcome.decided and not (outcome.refused or outcome.error) else None
 
-    async def put(self, host: SimulatedMember) -> bool:
+    async def put(self, host: StormMember) -> bool:
         """Write a new key, and return whether that was acknowledged. Those of a second cluster may go."""
         key = b"write-%05d" % next(self._numbers)
         is_separate = host in self._hosts.separate
@@ -70,7 +70,7 @@ class WriteChecker:
             self.acknowledged.add(key)
         return True
 
-    async def read(self, host: SimulatedMember, request: RangeRequest = _ALL) -> RangeResponse | None:
+    async def read(self, host: StormMember, request: RangeRequest = _ALL) -> RangeResponse | None:
         """Return the response to a read, or None if the member does not serve."""
         body = await self._call(host, "read", request.SerializeToString())
         return None if body is None else RangeResponse.FromString(body)
@@ -81,7 +81,7 @@ class WriteChecker:
             await asyncio.sleep(self._dice.expovariate(1 / self._cluster.profile.think_seconds))
             self._cluster.spawn(self.put(self._dice.choice(self._hosts.members)))
 
-    async def sample(self, host: SimulatedMember) -> Service:
+    async def sample(self, host: StormMember) -> Service:
         """Read all keys from a host, and judge the response."""
         required, own_keys = self.required, self._hosts.separate.get(host)
         if (response := await self.read(host)) is None:
@@ -113,7 +113,7 @@ class WriteChecker:
                     what = f"{first.name} and {second.name} serve different keys, and do not both report that"
                     raise ViolationError("two-histories", what)
 
-    def _check_removed(self, serving: list[SimulatedMember]) -> None:
+    def _check_removed(self, serving: list[StormMember]) -> None:
         now = self._cluster.loop.now
         self._removed_since = {
             host: self._removed_since.get(host, now)
@@ -126,13 +126,11 @@ class WriteChecker:
                     "serves-removed", f"{host.name} serves beside a peer that has removed it"
                 )
 
-    async def _read_all(self, hosts: list[SimulatedMember]) -> dict[SimulatedMember, RangeResponse]:
+    async def _read_all(self, hosts: list[StormMember]) -> dict[StormMember, RangeResponse]:
         responses = zip(hosts, await asyncio.gather(*map(self.read, hosts)), strict=True)
         return {host: response for host, response in responses if response is not None}
 
-    def _conflicts(
-        self, served: dict[SimulatedMember, RangeResponse]
-    ) -> list[tuple[SimulatedMember, SimulatedMember]]:
+    def _conflicts(self, served: dict[StormMember, RangeResponse]) -> list[tuple[StormMember, StormMember]]:
         """Return the pairs that have one cluster ID and reach each other, but serve different histories."""
         return [
             (first, second)
@@ -165,7 +163,7 @@ class WriteChecker:
         return True
 
 
-def _has_removed(peer: SimulatedMember, host: SimulatedMember) -> bool:
+def _has_removed(peer: StormMember, host: StormMember) -> bool:
     """Return whether a host dials a peer that refuses it as removed."""
     if peer.running is None or host.running is None:
         return False
@@ -174,7 +172,7 @@ def _has_removed(peer: SimulatedMember, host: SimulatedMember) -> bool:
     return is_dialed and own.id == other.id and other.is_removed(host.id)
 
 
-def _reports_history(host: SimulatedMember) -> bool:
+def _reports_history(host: StormMember) -> bool:
     problems = host.running.node.problems.current() if host.running else []
     return any(problem.kind == HISTORY for problem in problems)
 

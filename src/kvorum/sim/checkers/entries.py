@@ -4,37 +4,14 @@ Go's parser accepts any depth of messages and any bytes in a string, which Pytho
 a field with the wrong wire type, which Python's parser keeps as an unknown field.
 """
 
-import json
-from typing import Any, Final
+from typing import Any
 
 from google.protobuf.message import DecodeError
 
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.wire import fields
-from kvorum.raft.codec import conf_change_of
-from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_CONF_CHANGE, Entry
+from kvorum.raft.types import Entry
 from kvorum.sim.trace import ViolationError
-
-_MEMBER_FIELDS: Final = {
-    "id": int, "peerURLs": list, "isLearner": bool, "name": str, "clientURLs": list, "isPromote": bool,
-}  # fmt: skip
-"""The fields of etcd's ``ConfigChangeContext``."""
-
-
-def check_membership_change(entry: Entry) -> None:
-    """Raise ViolationError if a member of etcd would panic at a change, or read it differently.
-
-    It knows only the first form of a change, and does not read the context of a removal.
-    """
-    if entry.type != ENTRY_CONF_CHANGE:
-        raise ViolationError("etcd-entries", f"entry {entry.index} has a type that etcd does not apply")
-    change = conf_change_of(entry).as_v2()
-    if change.changes[0].type == CONF_CHANGE_REMOVE_NODE:
-        return
-    member = json.loads(change.context)
-    is_known = all(type(value) is _MEMBER_FIELDS.get(name) for name, value in member.items() if value)
-    if not is_known or member["id"] != change.changes[0].node_id:
-        raise ViolationError("etcd-entries", f"entry {entry.index} has the context {member}")
 
 
 def request_of(entry: Entry) -> InternalRaftRequest:

@@ -4,8 +4,7 @@ The model receives the entries that members apply, each once, in the order of th
 be read, not to be fast. It does not use ``mvcc``, ``apply`` or ``lease``, only protobuf messages. Its history
 answers reads at any past revision.
 
-It covers put, delete, transactions, compaction, leases, alarms and users (``model_auth.py``). Other requests
-change no key.
+It covers put, delete, transactions, compaction and leases. Other requests change no key.
 """
 
 from bisect import bisect_right
@@ -18,9 +17,6 @@ from google.protobuf.message import Message
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import (
-    AlarmMember,
-    AlarmRequest,
-    AlarmResponse,
     CompactionRequest,
     Compare,
     DeleteRangeRequest,
@@ -37,18 +33,16 @@ from kvorum.proto.rpc_pb2 import (
     TxnResponse,
 )
 from kvorum.raft.types import ENTRY_NORMAL, Entry
-from kvorum.sim.checkers.model_auth import RefusedError, Users
 
 LEASE_NOT_FOUND: Final = "etcdserver: requested lease not found"
 LEASE_EXISTS: Final = "etcdserver: lease already exists"
 KEY_NOT_FOUND: Final = "etcdserver: key not found"
 COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
 FUTURE: Final = "etcdserver: mvcc: required revision is a future revision"
-NO_SPACE: Final = "etcdserver: mvcc: database space exceeded"
-CORRUPT: Final = "etcdserver: corrupt cluster"
 
-_NOSPACE_ALARM: Final = 1
-_CORRUPT_ALARM: Final = 2
+
+class RefusedError(Exception):
+    """A request fails and changes nothing. The text is the error that the client receives."""
 
 
 @final
@@ -107,7 +101,6 @@ class _Branch:
                 yield op
 
 
-@final
 class Model:
     """The state after all entries so far, with its whole history."""
 
@@ -121,9 +114,6 @@ class Model:
         self.index_of_revision: list[int] = [0, 0]
         """The index of the entry that made each revision."""
         self.index = 0
-        self.alarms: set[tuple[int, int]] = set()
-        """The active alarms, as (type, member)."""
-        self.users: Final = Users()
         self._new: list[KeyChange] = []
         self._old: list[tuple[bytes, Value | None]] = []
         """The keys that the current entry has changed, with their previous values."""
@@ -134,7 +124,6 @@ class Model:
             "compaction": self._compact,
             "lease_grant": self._grant,
             "lease_revoke": self._revoke,
-            "alarm": self._alarm,
         }
 
     # --- reading ------------------------------------------------------------------------------------------
@@ -197,46 +186,11 @@ class Model:
         kind = next(
             (field.name for field, _ in request.ListFields() if field.name not in ("header", "ID")), ""
         )
-        if not kind:
-            return None
-        body: Any = getattr(request, kind)
-        lease = body.lease if kind == "put" else body.ID if kind == "lease_revoke" else 0
-        self.users.check(kind, request, self._keys_of(lease))
-        if self.users.apply(kind, body):
-            return None
+        return self._execute(kind, request) if kind else None
+
+    def _execute(self, kind: str, request: InternalRaftRequest) -> object:
         apply = self._operations.get(kind)
-        if apply is None:
-            return None
-        if kind != "alarm":
-            self._check_alarms(kind, body)
-        return apply(body)
-
-    # --- alarms -------------------------------------------------------------------------------------------
-
-    def _check_alarms(self, kind: str, request: Any) -> None:
-        raised = {alarm for alarm, _ in self.alarms}
-        if _CORRUPT_ALARM in raised:
-            raise RefusedError(CORRUPT)
-        grows = kind in ("put", "lease_grant") or (kind == "txn" and _puts(request))
-        if _NOSPACE_ALARM in raised and grows:
-            raise RefusedError(NO_SPACE)
-
-    def _alarm(self, request: AlarmRequest) -> AlarmResponse:
-        one = (int(request.alarm), request.memberID)
-        shown: Sequence[tuple[int, int]] = ()
-        if request.action == AlarmRequest.AlarmAction.GET:
-            shown = sorted(each for each in self.alarms if request.alarm in (0, each[0]))
-        elif request.action == AlarmRequest.AlarmAction.ACTIVATE and request.alarm:
-            self.alarms.add(one)
-            shown = (one,)
-        elif request.action == AlarmRequest.AlarmAction.DEACTIVATE and one in self.alarms:
-            self.alarms.remove(one)
-            shown = (one,)
-        response = AlarmResponse()
-        for alarm, member in shown:
-            response.alarms.append(AlarmMember(memberID=member))
-            set_number(response.alarms[-1], "alarm", alarm)
-        return response
+        return None if apply is None else apply(getattr(request, kind))
 
     # --- keys ---------------------------------------------------------------------------------------------
 
@@ -383,14 +337,6 @@ class Model:
             raise RefusedError(LEASE_NOT_FOUND)
         for key in self._keys_of(request.ID):
             self._change(key, None)
-
-
-def _puts(request: TxnRequest) -> bool:
-    """Return whether either branch puts a key, or a transaction in it does."""
-    return any(
-        op.HasField("request_put") or (op.HasField("request_txn") and _puts(op.request_txn))
-        for op in (*request.success, *request.failure)
-    )
 
 
 _NUMBERS: Final[dict[int, tuple[Callable[[Value], int], Callable[[Compare], int]]]] = {

@@ -37,13 +37,13 @@ from kvorum.raft.types import (
     Message,
 )
 from kvorum.sim.platform.machine import WrittenBatch
-from kvorum.sim.trace import HistoryLostError, Trace, ViolationError
+from kvorum.sim.trace import Trace, ViolationError
 
 if TYPE_CHECKING:
     from kvorum.sim.member import Running, SimulatedMember
 
 
-def _is_quorum(config: Configuration, members: set[int]) -> bool:
+def is_quorum(config: Configuration, members: set[int]) -> bool:
     """Return whether these members have a majority of the voters and, if any, of the outgoing voters."""
     halves = (config.voters, config.voters_outgoing)
     return all(2 * len(members & half) > len(half) for half in halves if half)
@@ -133,7 +133,7 @@ class RaftChecker:
 
     def __init__(self, trace: Trace, members: dict[int, "SimulatedMember"], founders: int) -> None:
         self._trace: Final = trace
-        self._members: Final = members
+        self._members = members
         self._founders: Final = founders
         self.leaders: Final[dict[int, int]] = {}
         self.committed: Final[dict[int, int]] = {}
@@ -146,13 +146,6 @@ class RaftChecker:
         self.held: Final[dict[int, SyncedLog]] = {}
         self._seen: Final[dict[int, _LastCheck]] = {}
         self.steps = self.messages = 0
-        self.harmed: Final[set[int]] = set()
-        """The members whose files a fault has changed. They may start with less than they had synced."""
-        self.former_leaders: Final[set[int]] = set()
-        """Leaders that were rolled back. Their loss is harmless once another one is elected without them."""
-        self._losses: Final[dict[int, str]] = {}
-        self._floors: Final[dict[int, tuple[int, int]]] = {}
-        """For the members that have recovered, the end of the shortest log for which they vote."""
 
     # --- steps of a member ----------------------------------------------------------------------------------
 
@@ -277,7 +270,7 @@ class RaftChecker:
         on_disk = {m for m, held in self.held.items() if held.has(index, term)}
         # If the member committed and applied in one step, the entry itself may have changed the
         # configuration.
-        if not any(_is_quorum(config, on_disk) for config in (raft.config, seen.config)):
+        if not any(is_quorum(config, on_disk) for config in (raft.config, seen.config)):
             raise ViolationError(
                 "commit-rule", f"{member.name} commits {term}/{index}, which is on no majority of disks"
             )
@@ -293,13 +286,6 @@ class RaftChecker:
         self.messages += 1
         kind = message.type
         held = self.held[member.id]
-        if (
-            member.id in self._losses
-            and kind in (MSG_VOTE, MSG_VOTE_RESP, MSG_APP_RESP)
-            and not message.reject
-        ):
-            what = "acknowledges" if kind == MSG_APP_RESP else "votes"
-            raise ViolationError("lost-promise", f"{self._losses[member.id]}, but {what} under its old ID")
         if kind == MSG_VOTE_RESP and not message.reject:
             self._vote(message.term, member.id, message.to)
             self._is_durable(member, held, message.term, message.to)
@@ -368,28 +354,6 @@ class RaftChecker:
                 f"{member.name} syncs its database at {index}, which its log on disk lacks",
             )
 
-    def excuse(self, member_id: int, last_index: int) -> None:
-        """Allow a member to lose the entries after an index, because no other member relies on them."""
-        held = self.held[member_id]
-        del held.terms[max(0, last_index - held.base) :]
-
-    def newest_entry(self, member_id: int) -> tuple[int, int]:
-        """Return term and index of the last entry that is certainly on a member's disk."""
-        held = self.held[member_id]
-        return held.last_term, held.last
-
-    def forget_uncommitted(self, survivor_id: int) -> None:
-        """Forget uncommitted entries, because the members that had them never come back.
-
-        A member that continues alone may write other entries with the same term and index. It may also lead
-        a term that it has not heard of.
-        """
-        for term in [term for term in self.leaders if term > self.held[survivor_id].term]:
-            del self.leaders[term]
-        for term, index in list(self._entries):
-            if index > self.last_committed:
-                del self._entries[term, index]
-
     def started(self, member: "SimulatedMember", is_durable: bool) -> None:
         """Check a restarted member. ``is_durable``: no power cut can undo what it has recovered."""
         running = member.running
@@ -405,66 +369,19 @@ class RaftChecker:
         before = self.held.get(member.id)
         if before is None:
             before = self.held[member.id] = SyncedLog()
-        try:
-            self._compare(member, before, found)
-        except ViolationError as loss:
-            if member.id not in self.harmed:
-                raise
-            if member.id in self.former_leaders and max(self.leaders) > before.term == found.term:
-                self.former_leaders.remove(member.id)
-                is_durable = True
-            elif self._is_covered(member, raft, before) or self._recovers(member, raft, found):
-                self._losses.pop(member.id, None)
-                is_durable = True
-            else:
-                self._losses[member.id], is_durable = str(loss).removeprefix("recovery: "), False
-        if is_durable:
-            self.held[member.id] = found
+        self._recovered(member, before, found, is_durable)
         seen = self._seen[member.id] = _LastCheck()
         seen.committed = log.offset
         seen.applied = running.parts.store.applied.index
         self.check(member)
         self._still_committed(member)
 
-    def _is_covered(self, member: "SimulatedMember", raft: Raft, before: SyncedLog) -> bool:
-        """Return whether a quorum without a member has what that has lost, and no leader counts on it."""
-        term, index = max(self.leaders, default=0), min(before.last, self.last_committed)
-        if self.leaders.get(term, member.id) == member.id:
-            return False
-        config = raft.config
-        if (leader := self._members[self.leaders[term]].running) is not None:
-            config, progress = raft_of(leader).config, leader.parts.raft.status().progress.get(member.id)
-            if progress is not None and progress.match > raft.log.last_index:
-                return False
-        holders = {
-            one
-            for one, held in self.held.items()
-            if held.last_term >= term and held.has(index, self.committed.get(index, 0))
-        }
-        return _is_quorum(config, holders - {member.id, *self._losses})
-
-    def _recovers(self, member: "SimulatedMember", raft: Raft, found: SyncedLog) -> bool:
-        """Return whether a member begins in a later term, and votes only for logs with all commits.
-
-        Raises:
-            HistoryLostError: no voter has the last committed entry any more.
-        """
-        if raft.term <= found.term:
-            return False
-        needed = self.committed[self.last_committed], self.last_committed
-        if raft.log.lost_end >= needed:
-            self._floors[member.id] = raft.log.lost_end
-            return True
-        if all(self._readable_end(one) < needed for one in raft.config.voters & self.held.keys()):
-            raise HistoryLostError(f"no disk has the entry {self.last_committed} any more")
-        return False
-
-    def _readable_end(self, member_id: int) -> tuple[int, int]:
-        """Return the term and index of the last entry that a voter could still contribute."""
-        member = self._members[member_id]
-        if member_id not in self.harmed:
-            return self.newest_entry(member_id)
-        return member.volume.log_end() if member.id == member_id else (0, 0)
+    def _recovered(
+        self, member: "SimulatedMember", before: SyncedLog, found: SyncedLog, is_durable: bool
+    ) -> None:
+        self._compare(member, before, found)
+        if is_durable:
+            self.held[member.id] = found
 
     def _compare(self, member: "SimulatedMember", before: SyncedLog, found: SyncedLog) -> None:
         """Check that a member recovered what it had synced, or what an unfinished write replaced it with."""
@@ -492,18 +409,21 @@ class RaftChecker:
         if index <= self._founders:
             return
         term = self.committed[index]
-        without = {m for m, held in self.held.items() if not held.has(index, term)}
-        without -= {m for m, floor in self._floors.items() if floor >= (term, index)}
+        without = self._lacking(index, term)
         for other in self._members.values():
             if other.running is None or other.running.node.position.applied_index < index:
                 continue
-            if _is_quorum(raft_of(other.running).config, without):
+            if is_quorum(raft_of(other.running).config, without):
                 raise ViolationError(
                     "commit-rule",
                     f"{term}/{index} was committed, and since {member.name} came back a majority of disks"
                     " lacks it",
                 )
             return
+
+    def _lacking(self, index: int, term: int) -> set[int]:
+        """Return the members that could vote for a log without an entry."""
+        return {m for m, held in self.held.items() if not held.has(index, term)}
 
     # --- the state machine --------------------------------------------------------------------------------
 

@@ -18,9 +18,6 @@ sequence, in order, to ``model.Model``. A history is correct if
 
 A history that passes is linearizable: the sequence, with the reads at their places, is the witness.
 ``linearizability.py`` searches for its own witness without using the log.
-
-The same model defines what watchers must receive (``sim/clients/watches.py``) and what leases do
-(``sim/clients/leases.py``).
 """
 
 import math
@@ -133,12 +130,11 @@ class Operation:
         return f"{self.client}#{self.number} {self.kind}"
 
 
-@final
 class Oracle:
     """Checks the clients' operations against the entries that members apply (see the module)."""
 
     def __init__(self) -> None:
-        self.model: Final = Model()
+        self.model = Model()
         self.operations: Final[list[Operation]] = []
         self.revocations: Final[list[tuple[int, int]]] = []
         """Revoked leases, each with the number of the operation that revoked it (0: the lease expired)."""

@@ -14,10 +14,8 @@ from typing import TYPE_CHECKING, Final, final
 from google.protobuf.message import Message as ProtobufMessage
 
 from kvorum import errors
-from kvorum.proto.rpc_pb2 import AuthenticateRequest, AuthenticateResponse
 from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED
 from kvorum.server.integrity import WRONG_DATA
-from kvorum.sim.checkers.model_auth import OLD_REVISION, USER_EMPTY
 from kvorum.sim.checkers.responses import Operation
 from kvorum.sim.clients.workload import Workload
 from kvorum.sim.services import Call, new_connection
@@ -55,9 +53,6 @@ UNDECIDED: Final = frozenset(
 """Errors of a write that leave open whether it was, or will be, applied."""
 DAMAGED: Final = frozenset((DamagedDatabaseError("", "").message, WRONG_DATA))
 """The errors of a member that has found its data damaged."""
-LOGGED_OUT: Final = frozenset((errors.ERR_INVALID_AUTH_TOKEN.message, OLD_REVISION, USER_EMPTY))
-"""Errors after which a client logs in again."""
-LOGIN_SECONDS: Final = 3.0
 
 
 @final
@@ -161,9 +156,8 @@ class Connection:
         return outcome
 
 
-@final
 class SimulatedClient:
-    """A client that runs one operation after another. It logs in as ``user`` if members require that."""
+    """A client that runs one operation after another."""
 
     def __init__(
         self,
@@ -173,7 +167,6 @@ class SimulatedClient:
         *,
         only_reads: bool = False,
         patience_seconds: float | None = None,
-        user: str = "root",
     ) -> None:
         self._only_reads: Final = only_reads
         self._cluster: Final = cluster
@@ -182,7 +175,6 @@ class SimulatedClient:
         self._workload: Final = Workload(name, cluster.profile, dice)
         self.connection: Final = Connection(cluster, dice)
         self._patience: Final = patience_seconds or cluster.profile.patience_seconds
-        self._user: Final = user
         self._member = 0
 
     async def run(self) -> None:
@@ -223,8 +215,6 @@ class SimulatedClient:
         else:
             self._decided(operation, outcome)
             trace.note(f"{operation} <- {outcome.error or f'revision {operation.revision}'}")
-        if outcome.error in LOGGED_OUT:
-            await self.log_in(member)
         return outcome
 
     def _decided(self, operation: Operation, outcome: Outcome) -> None:
@@ -236,16 +226,6 @@ class SimulatedClient:
         else:
             oracle.written(operation, outcome.body, outcome.error, now)
         self._workload.saw(operation.revision, operation.response)
-
-    async def log_in(self, member: "SimulatedMember") -> None:
-        """Log in to get a token. Without one the next operation fails, and the client logs in again."""
-        request = AuthenticateRequest(name=self._user, password=self._user)
-        outcome = await self.connection.call(
-            member, "/etcdserverpb.Auth/Authenticate", request.SerializeToString(), LOGIN_SECONDS
-        )
-        done = outcome.decided and not outcome.refused and not outcome.error
-        self.connection.token = AuthenticateResponse.FromString(outcome.body).token if done else ""
-        self._cluster.trace.note(f"{self.name} {'logged in' if done else 'could not log in'}")
 
 
 SHOWN_BYTES: Final = 1000

@@ -9,7 +9,7 @@ members reject its messages.
 import json
 import random
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Final
 
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import Change, MemberInfo
@@ -23,8 +23,8 @@ from kvorum.raft.types import (
     ConfChangeSingle,
     ConfChangeV2,
 )
-from kvorum.sim.faults.memory import InjectedMemoryError
 from kvorum.sim.member import Running, SimulatedMember
+from kvorum.sim.parts import InjectedMemoryError
 
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster
@@ -42,12 +42,11 @@ REST_SECONDS: Final = 4.0
 POLL_SECONDS: Final = 0.2
 
 
-@final
 class MembershipFaults:
     """Proposes random membership changes during the storm."""
 
     def __init__(self, cluster: "SimulatedCluster", dice: random.Random) -> None:
-        self._cluster: Final = cluster
+        self._cluster = cluster
         self._dice: Final = dice
         self._waiting: Final[dict[int, tuple[SimulatedMember, MemberInfo]]] = {}
         """New members that were proposed and have not started yet."""
@@ -68,11 +67,14 @@ class MembershipFaults:
             elif leader is not None:
                 self.promote(leader.require(), learners[0].id)
             return
+        self._add_newcomer(at)
+
+    def _add_newcomer(self, at: Running) -> bool:
+        """Propose a new member. Returns False if the cluster has no room for one."""
         newcomer = self._newcomer(at, is_learner=self._dice.random() < 0.6)
         if newcomer is not None:
             self.propose(at, conf_changes.adding(newcomer))
-        elif self._cluster.profile.unusual_requests:  # the leader also logs the promotion of an unknown ID
-            self.promote(at, self._dice.randrange(1, 1 << 63))
+        return newcomer is not None
 
     def remove(self) -> None:
         """Propose to remove a member."""

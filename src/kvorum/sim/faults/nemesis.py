@@ -6,9 +6,8 @@ overlap, and a majority may be down for a while. After the storm everything is r
 
 import errno
 import random
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final, final
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final
 
 from kvorum.sim.faults.membership import MembershipFaults
 from kvorum.sim.member import SimulatedMember
@@ -16,29 +15,22 @@ from kvorum.sim.member import SimulatedMember
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster
 
-_PACKAGES: Final = (
-    "api", "state/apply", "state/auth", "cluster", "state/lease", "member", "storage/mvcc", "cluster/peer",
-    "raft", "server", "storage/snapshot", "storage/v2", "storage/wal", "state/watch",
-)  # fmt: skip
-"""Where the memory can run out. A package is drawn first, because some have far more calls than others."""
 
-
-@final
 class Nemesis:
     """Injects faults into members, disks, clocks and links, at random times."""
 
+    membership_type = MembershipFaults
+
     def __init__(self, cluster: "SimulatedCluster", dice: random.Random) -> None:
-        self._cluster: Final = cluster
+        self._cluster = cluster
         self._dice: Final = dice
-        self._membership_faults: Final = MembershipFaults(cluster, dice)
+        self._membership_faults: Final = self.membership_type(cluster, dice)
         self._faults: Final[dict[str, Callable[[], None]]] = {
             "kill": self._kill,
             "stop": self._stop,
             "power_cut": self._power_cut,
             "blackout": self._blackout,
             "pause": self._pause,
-            "busy": self._busy,
-            "no_memory": self._no_memory,
             "isolate": self._isolate,
             "split": self._split,
             "one_way": self._one_way,
@@ -62,7 +54,7 @@ class Nemesis:
             "joint": self._membership_faults.change_jointly,
             "update": self._membership_faults.update,
         }
-        self._over = self._is_calm = False
+        self._over = False
 
     def start(self) -> None:
         """Begin the storm."""
@@ -78,24 +70,17 @@ class Nemesis:
     def _cause_fault(self) -> None:
         if self._over:
             return
-        name = self._dice.choice(self._cluster.profile.faults)
-        if not self._is_calm:
-            self._faults[name]()
+        self._cause(self._dice.choice(self._cluster.profile.faults))
         self._schedule()
+
+    def _cause(self, name: str) -> None:
+        self._faults[name]()
 
     def end(self) -> None:
         """End the storm and repair everything."""
         self._over = True
         self._cluster.trace.fault("the storm is over")
         self._heal()
-
-    @contextmanager
-    def calm(self) -> Iterator[None]:
-        """End all faults, and cause none while the context lasts."""
-        self._heal()
-        self._is_calm = True
-        yield
-        self._is_calm = False
 
     def _heal(self) -> None:
         cluster = self._cluster
@@ -111,13 +96,10 @@ class Nemesis:
             machine.sync_seconds = cluster.profile.sync_seconds
             machine.fail_next_sync = machine.fail_next_install = machine.stop_at_save = False
             machine.fail_next_commit = False
-            member.memory.repair()
             machine.disk.fail_at = machine.database.fail_at = -1
             machine.disk.capacity_bytes = 1 << 40
-            if (process := member.process) is not None:
-                process.busy_seconds = 0.0
-                if process.paused:
-                    process.resume()
+            if member.process is not None and member.process.paused:
+                member.process.resume()
             self._restart(member)
 
     def _after(self, seconds: float, end: Callable[[], None]) -> None:
@@ -193,26 +175,6 @@ class Nemesis:
 
         self._after(seconds, resume)
 
-    def _busy(self) -> None:
-        """Slow down work that takes several turns. With small steps, committed entries pile up."""
-        member = self._random_member()
-        if member is not None:
-            process = member.require().process
-            process.busy_seconds = self._dice.choice((0.01, 0.05, 0.2))
-            self._cluster.trace.fault(f"{member.name}'s turns take {process.busy_seconds}")
-
-            def heal() -> None:
-                process.busy_seconds = 0.0
-
-            self._after(2 * self._duration(), heal)
-
-    def _no_memory(self) -> None:
-        """Make one of a member's next function calls fail."""
-        member = self._random_member()
-        if member is not None and not member.stopping:
-            package = self._dice.choice(_PACKAGES)
-            member.memory.fail_after(self._dice.randrange(self._dice.choice((10, 100, 1000))), package)
-
     def _transfer(self) -> None:
         leader = self._cluster.leader()
         target = self._random_member()
@@ -242,11 +204,6 @@ class Nemesis:
 
         self._after(seconds or 0.1 + 2 * self._duration(), heal)
 
-    def separate(self, member: SimulatedMember, others: list[SimulatedMember]) -> None:
-        """Cut the links between a member and some others for a while."""
-        links = {(member.address, other.address) for other in others}
-        self._cut(links | {link[::-1] for link in links}, f"{member.name} cannot reach {_names(others)}")
-
     def _isolate(self) -> None:
         member = self._random_member()
         if member is not None:
@@ -264,7 +221,7 @@ class Nemesis:
         links = {(a.address, b.address) for a in here for b in there} | {
             (b.address, a.address) for a in here for b in there
         }
-        self._cut(links, f"split: {_names(here)} | {_names(there)}")
+        self._cut(links, f"split: {names_of(here)} | {names_of(there)}")
 
     def _one_way(self) -> None:
         a, b = self._dice.choice(self._cluster.members), self._dice.choice(self._cluster.members)
@@ -280,7 +237,7 @@ class Nemesis:
         links = {(a.address, b.address) for a in here for b in there} | {
             (b.address, a.address) for a in here for b in there
         }
-        self._cut(links, f"{members[0].name} is the bridge of {_names(here)} and {_names(there)}")
+        self._cut(links, f"{members[0].name} is the bridge of {names_of(here)} and {names_of(there)}")
 
     def _loss(self) -> None:
         network = self._cluster.network
@@ -419,5 +376,6 @@ class Nemesis:
             self._cluster.trace.fault(f"{member.name} loses its power in {disk.fail_at} calls")
 
 
-def _names(members: list[SimulatedMember]) -> str:
+def names_of(members: Sequence[SimulatedMember]) -> str:
+    """Return the names of members, for the trace."""
     return " ".join(member.name for member in members) or "nobody"

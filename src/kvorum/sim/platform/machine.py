@@ -36,7 +36,6 @@ START_OF_TIME: Final = 1.6e9
 """The wall clock at the start of a run, in seconds since 1970."""
 
 
-@final
 class SimulatedMachine:
     """A member's disk, wall clock and power, and the faults they have at the moment."""
 
@@ -51,7 +50,6 @@ class SimulatedMachine:
         "has_power",
         "loop",
         "stalled_until",
-        "stays_full",
         "stop_at_save",
         "sync_seconds",
         "wall_error_seconds",
@@ -69,8 +67,6 @@ class SimulatedMachine:
         self.stalled_until = 0.0
         self.has_power = True
         """False from a power cut to the next start."""
-        self.stays_full = False
-        """Whether the disk is full until an operator makes room. Other faults end with the process."""
         self.stop_at_save = False
         """Whether the member is asked to stop when it begins to save a ``.snap`` file."""
         self.wall_error_seconds = 0.0
@@ -84,12 +80,6 @@ class SimulatedMachine:
     def loses_power(self) -> bool:
         """Whether a failure of the disk stands for a power cut."""
         return self.disk.fail_at == 0 or self.database.fail_at == 0 or self.fail_next_install
-
-    @property
-    def has_fault(self) -> bool:
-        """Whether the disk fails at the moment."""
-        is_failing = self.disk.capacity_bytes == 0 or self.fail_next_sync or self.fail_next_commit
-        return is_failing or self.loses_power
 
     def when_synced(self, process: Process, synced: Callable[[], None]) -> None:
         """Call ``synced`` when a sync that starts now is done. Stalls of the disk delay it."""
@@ -145,14 +135,9 @@ class SimulatedMachine:
     def _clear_faults(self) -> None:
         self.disk.fail_at = -1
         self.disk.fail_errno = errno.EIO
-        self.keep_full(self.stays_full)
+        self.disk.capacity_bytes = 1 << 40
         self.fail_next_sync = self.fail_next_install = self.fail_next_commit = False
         self.database = DatabaseDisk()
-
-    def keep_full(self, is_full: bool) -> None:
-        """Fill the disk for all later processes, or make room on it."""
-        self.stays_full = is_full
-        self.disk.capacity_bytes = 0 if is_full else 1 << 40
 
     def fill(self) -> None:
         """Fill the disk."""

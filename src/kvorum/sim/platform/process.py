@@ -17,8 +17,6 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final, Protocol, TypeVar, TypeVarTuple, final
 
 from kvorum.runtime.helpers.child import STANDARD_INPUT
-from kvorum.runtime.out_of_memory import has_ended_callback
-from kvorum.sim.faults.memory import Memory, is_injected
 from kvorum.sim.platform.loop import SimulatedLoop
 
 T = TypeVar("T")
@@ -38,13 +36,6 @@ class Environment(Protocol):
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         """Open a connection to a host. Raises OSError."""
 
-    @property
-    def memory(self) -> Memory:
-        """The machine's memory."""
-
-    def fail(self, error: BaseException) -> None:
-        """End the member because of an error."""
-
     def work_seconds(self) -> float:
         """Return how long a thread or another process needs for the next job."""
 
@@ -52,28 +43,16 @@ class Environment(Protocol):
         """Run a program to its end. Returns its exit code, its output and its errors."""
 
 
-@final
 class Process(asyncio.BaseEventLoop):
     """One run of a member's program. ``after`` is called after each callback: that is one step."""
 
     def __init__(
-        self,
-        loop: SimulatedLoop,
-        rate: float,
-        after: Callable[[], None],
-        environment: Environment,
-        turn_seconds: float = 0.0,
+        self, loop: SimulatedLoop, rate: float, after: Callable[[], None], environment: Environment
     ) -> None:
-        """``rate`` is the speed of the process's clock; 1.0 is correct.
-
-        One turn of its loop takes ``turn_seconds``, and so does a callback without a delay.
-        """
+        """``rate`` is the speed of the process's clock; 1.0 is correct."""
         super().__init__()
         self._loop: Final = loop
         self._rate: Final = rate
-        self._turn_seconds: Final = turn_seconds
-        self.busy_seconds = 0.0
-        """How much longer each turn takes at the moment, as if the member had other work."""
         self._after: Final = after
         self._environment: Final = environment
         self._started: Final = loop.now
@@ -101,8 +80,7 @@ class Process(asyncio.BaseEventLoop):
         """Call ``callback`` after ``delay`` seconds of this process's clock."""
         handle = asyncio.TimerHandle(self.time() + delay, callback, args, self, context)
         if self.alive:
-            turn_seconds = self._turn_seconds + self.busy_seconds
-            seconds = max(delay, _SHORTEST_DELAY_SECONDS) if delay > 0 else delay or turn_seconds
+            seconds = max(delay, _SHORTEST_DELAY_SECONDS) if delay > 0 else delay
             self._loop.call_later(seconds / self._rate, self._do, handle)
         return handle
 
@@ -140,11 +118,14 @@ class Process(asyncio.BaseEventLoop):
             outside = events._get_running_loop()
             events._set_running_loop(self)
             try:
-                self._environment.memory.run(handle._run)
+                self._step(handle)
             finally:
                 events._set_running_loop(outside)
             if self.alive:
                 self._after()
+
+    def _step(self, handle: asyncio.Handle) -> None:
+        handle._run()
 
     @contextmanager
     def inside(self) -> Iterator[None]:
@@ -285,13 +266,9 @@ class Process(asyncio.BaseEventLoop):
         return transport, protocol
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Handle the error of a callback, or of a task that is not awaited. It usually ends the run."""
-        if not self.alive:
-            return
-        if not is_injected(context.get("exception")):
+        """End the run at the error of a callback, or of a task that is not awaited."""
+        if self.alive:
             self._loop.call_exception_handler(context)
-        elif has_ended_callback(context):  # as ``member/process/lifecycle.py``
-            self._environment.fail(context["exception"])
 
     def _timer_handle_cancelled(self, _handle: asyncio.TimerHandle) -> None:
         """Do nothing: a cancelled timer is ignored when its time comes."""

@@ -8,19 +8,21 @@ import io
 import os
 import shutil
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from functools import partial
 from typing import Final
 
 from kvorum.runtime.helpers import child
-from kvorum.storage.check import scrub_files
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.snapshot import compact_copy, export_bbolt, export_records, import_bbolt, import_records
 
+Programs = Mapping[str, Callable[[Sequence[str]], int]]
+"""The main function of each module."""
 
-def run(arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
+
+def run(programs: Programs, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
     """Run ``python -m MODULE ...`` with the input ``given``. Returns the exit code, output and errors."""
     module, *rest = arguments[arguments.index("-m") + 1 :]
     output, errors = io.BytesIO(), io.BytesIO()
@@ -31,7 +33,7 @@ def run(arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
         own_input, sys.stdin = sys.stdin, io.TextIOWrapper(io.BytesIO(given))
         try:
             with redirect_stdout(output_text), redirect_stderr(errors_text):
-                code = _PROGRAMS[module](rest)
+                code = programs[module](rest)
         finally:
             sys.stdin = own_input
         return code, output.getvalue(), errors.getvalue()
@@ -41,26 +43,18 @@ def _export(main: Callable[[Sequence[str]], int], arguments: Sequence[str]) -> i
     v2_form, path, map_bytes, data, lock, *descriptors = arguments
     if not os.path.exists(path) or FileIdentity.of(path) != (int(data), int(lock)):
         return child.DATABASE_REPLACED
-    with _readable(path) as (copy, identity):
+    with readable(path) as (copy, identity):
         return main((v2_form, copy, map_bytes, *identity, *(str(os.dup(int(one))) for one in descriptors)))
 
 
 def _compact(arguments: Sequence[str]) -> int:
     path, map_bytes, _data, _lock, target = arguments[:5]
-    with _readable(path) as (copy, identity):
+    with readable(path) as (copy, identity):
         return compact_copy.main((copy, map_bytes, *identity, target))
 
 
-def _scrub(arguments: Sequence[str]) -> int:
-    path, map_bytes, data, lock = arguments
-    if not os.path.exists(path) or FileIdentity.of(path) != (int(data), int(lock)):
-        return child.DATABASE_REPLACED
-    with _readable(path) as (copy, identity):
-        return scrub_files.main((copy, map_bytes, *identity))
-
-
 @contextmanager
-def _readable(path: str) -> Iterator[tuple[str, tuple[str, ...]]]:
+def readable(path: str) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Copy a database, and yield the path and identity of the copy, which is removed in the end."""
     copy = f"{path}.copy"
     shutil.copyfile(path, copy)
@@ -73,11 +67,10 @@ def _readable(path: str) -> Iterator[tuple[str, tuple[str, ...]]]:
         os.unlink(lock_path(copy))
 
 
-_PROGRAMS: Final[dict[str, Callable[[Sequence[str]], int]]] = {
+PROGRAMS: Final[Programs] = {
     "kvorum.storage.snapshot.export_bbolt": partial(_export, export_bbolt.main),
     "kvorum.storage.snapshot.export_records": partial(_export, export_records.main),
     "kvorum.storage.snapshot.compact_copy": _compact,
     "kvorum.storage.snapshot.import_bbolt": import_bbolt.main,
     "kvorum.storage.snapshot.import_records": import_records.main,
-    "kvorum.storage.check.scrub_files": _scrub,
 }

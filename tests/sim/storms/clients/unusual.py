@@ -31,7 +31,7 @@ from kvorum.sim.services import Call, new_connection
 from kvorum.state import request_numbers
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
+    from tests.sim.storms.cluster import StormCluster
 
 DEPTH: Final = 60
 """Levels of a nested transaction. Python's protobuf reads about 50."""
@@ -43,7 +43,7 @@ _NESTED_TXN_TAG: Final = b"\x22"
 _LEASE_AS_BYTES_TAG: Final = b"\x1a"
 
 
-async def send_requests(cluster: "SimulatedCluster", dice: random.Random) -> None:
+async def send_requests(cluster: "StormCluster", dice: random.Random) -> None:
     """Send unusual requests to random members until the storm is over."""
     while not cluster.is_closing:
         member, send = cluster.shuffled(dice)[0], dice.choice(_REQUESTS)

@@ -10,10 +10,10 @@ import random
 from typing import Final
 
 from kvorum.proto.rpc_pb2 import CompactionRequest, PutRequest
-from kvorum.sim.clients.kv import SimulatedClient
-from kvorum.sim.cluster import SimulatedCluster
-from kvorum.sim.member import SimulatedMember
 from kvorum.sim.trace import ViolationError
+from tests.sim.storms.clients.kv import StormClient
+from tests.sim.storms.cluster import StormCluster
+from tests.sim.storms.member import StormMember
 
 _CATCH_UP_SECONDS: Final = 60.0
 _MOST_SNAPSHOTS: Final = 2
@@ -25,7 +25,7 @@ _HANDSHAKE_SECONDS: Final = (0.1, 3.0)
 _SHORTEST_PAUSE_SECONDS: Final = 0.03
 
 
-async def check(cluster: SimulatedCluster, dice: random.Random) -> None:
+async def check(cluster: StormCluster, dice: random.Random) -> None:
     """Kill a member of a repaired cluster, start it, and write until it has caught up.
 
     Does nothing if the others would be no majority. Raises ViolationError.
@@ -34,7 +34,7 @@ async def check(cluster: SimulatedCluster, dice: random.Random) -> None:
     if len(voters) < 3:
         return
     member, other = dice.sample(voters, 2)
-    client = SimulatedClient(cluster, "load", dice, patience_seconds=1.0)
+    client = StormClient(cluster, "load", dice, patience_seconds=1.0)
     cluster.trace.fault(f"{member.name} is killed")
     member.crash(power=False)
     for _ in range(dice.randrange(_MOST_MISSED_WRITES)):
@@ -58,7 +58,7 @@ async def check(cluster: SimulatedCluster, dice: random.Random) -> None:
 
 
 async def _write(
-    cluster: SimulatedCluster, client: SimulatedClient, member: SimulatedMember, dice: random.Random
+    cluster: StormCluster, client: StormClient, member: StormMember, dice: random.Random
 ) -> None:
     """Write once, and pause for as long as that took. No member could catch up with the fastest load."""
     began = cluster.loop.now

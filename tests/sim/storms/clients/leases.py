@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING, Final, final
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, PutRequest
 from kvorum.server.node import Node
-from kvorum.sim.clients.kv import REFUSED, UNKNOWN, Answered, Outcome, SimulatedClient
+from kvorum.sim.clients.kv import REFUSED, UNKNOWN, Answered, Outcome
 from kvorum.sim.trace import ViolationError
 from kvorum.state.apply.alarms import CORRUPT
+from tests.sim.storms.clients.kv import StormClient
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
     from kvorum.sim.member import Running
+    from tests.sim.storms.cluster import StormCluster
 
 CHECKER: Final = "lease"
 RENEWAL_SECONDS: Final = (0.3, 0.3, 15.0)
@@ -35,10 +36,10 @@ LATEST_SECONDS: Final = 4.0
 class Holder:
     """A client that gets a lease, puts a key with it, renews it for a while, and revokes or abandons it."""
 
-    def __init__(self, cluster: "SimulatedCluster", name: str, dice: random.Random) -> None:
+    def __init__(self, cluster: "StormCluster", name: str, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
-        self._client: Final = SimulatedClient(cluster, name, dice)
+        self._client: Final = StormClient(cluster, name, dice)
         self._number = 0
         self._promised: Final[dict[int, float]] = {}
         """The time until which each lease must live."""
@@ -172,7 +173,7 @@ class Inspector:
     when the lease has expired by that leader's clock.
     """
 
-    def __init__(self, cluster: "SimulatedCluster") -> None:
+    def __init__(self, cluster: "StormCluster") -> None:
         self._cluster: Final = cluster
         self._overdue: Final[dict[int, float]] = {}
         """How long each lease has been overdue."""

@@ -15,15 +15,16 @@ from google.protobuf.message import Message
 
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3election_pb2 import LeaderRequest
-from kvorum.sim.checkers.model_auth import Access
-from kvorum.sim.clients.kv import LOGGED_OUT, Connection, Outcome, SimulatedClient
-from kvorum.sim.clients.locks import ELECTION
-from kvorum.sim.clients.users import PATIENCE_SECONDS, ROLE, ROOT
+from kvorum.sim.clients.kv import Connection, Outcome
 from kvorum.sim.trace import ViolationError
+from tests.sim.storms.checkers.model_auth import Access
+from tests.sim.storms.clients.kv import LOGGED_OUT, StormClient
+from tests.sim.storms.clients.locks import ELECTION
+from tests.sim.storms.clients.users import PATIENCE_SECONDS, ROLE, ROOT
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
-    from kvorum.sim.member import SimulatedMember
+    from tests.sim.storms.cluster import StormCluster
+    from tests.sim.storms.member import StormMember
 
 ANY_USER: Final = ""
 WAITING_CHANGES: Final = 4
@@ -55,11 +56,11 @@ READS: Final = (
 class AccessClient:
     """A client that makes calls whether it has the permission or not. Without ``user`` it never logs in."""
 
-    def __init__(self, cluster: "SimulatedCluster", user: str, dice: random.Random) -> None:
+    def __init__(self, cluster: "StormCluster", user: str, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._user: Final = user
         self._dice: Final = dice
-        self._client: Final = SimulatedClient(cluster, user or "anonymous", dice, user=user)
+        self._client: Final = StormClient(cluster, user or "anonymous", dice, user=user)
         self._history: Final = cluster.oracle.model.users.history
 
     async def run(self) -> None:
@@ -72,14 +73,14 @@ class AccessClient:
             if self._user and outcome.error in LOGGED_OUT:
                 await self._client.log_in(member)
 
-    async def _read(self, member: "SimulatedMember") -> Outcome:
+    async def _read(self, member: "StormMember") -> Outcome:
         probe, since = self._dice.choice(READS), self._now()
         outcome = await self._call(self._client.connection, member, probe)
         if outcome.body:
             self._check(member, probe, since)
         return outcome
 
-    async def _change_members(self, member: "SimulatedMember") -> Outcome:
+    async def _change_members(self, member: "StormMember") -> Outcome:
         """Send several changes at once. Each gives the member the address that it has."""
         urls = map(str, member.config.advertise_peer_urls)
         request = pb.MemberUpdateRequest(ID=member.id, peerURLs=urls)
@@ -104,14 +105,14 @@ class AccessClient:
         """Return the position of the current users in their history."""
         return len(self._history) - 1
 
-    async def _call(self, connection: Connection, member: "SimulatedMember", probe: Probe) -> Outcome:
+    async def _call(self, connection: Connection, member: "StormMember", probe: Probe) -> Outcome:
         body = probe.request.SerializeToString()
         outcome = await connection.call(member, probe.method, body, PATIENCE_SECONDS)
         told = outcome.error or ("allowed" if outcome.body else "no answer")
         self._cluster.trace.note(f"{self._client.name} {probe.method} at {member.name}: {told}")
         return outcome
 
-    def _check(self, member: "SimulatedMember", probe: Probe, since: int) -> None:
+    def _check(self, member: "StormMember", probe: Probe, since: int) -> None:
         """Check a call that has succeeded against the users from position ``since`` of their history."""
         if not any(self._allows(access, probe.role) for access in self._history[since:]):
             raise ViolationError("access", f"{member.name} allowed {probe.method} to {self._client.name}")

@@ -40,8 +40,9 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
-    from kvorum.sim.member import Running, SimulatedMember
+    from kvorum.sim.member import Running
+    from tests.sim.storms.cluster import StormCluster
+    from tests.sim.storms.member import StormMember
 
 Opened = Callable[[MemberParts, Callable[[str], Store], bool], None]
 """Gets the files, the function that opens other databases, and whether the start was forced."""
@@ -60,7 +61,7 @@ def failpoints(hit: Callable[[str], None]) -> Iterator[None]:
 class _TraceOutput:
     """Copies the log of self-repair to the trace, without the paths that differ between runs."""
 
-    def __init__(self, cluster: "SimulatedCluster", member: "SimulatedMember") -> None:
+    def __init__(self, cluster: "StormCluster", member: "StormMember") -> None:
         self._cluster: Final = cluster
         self._member: Final = member
 
@@ -81,7 +82,7 @@ class SimulatedRepair:
     """Self-repair in one process. Create it inside that process."""
 
     def __init__(
-        self, cluster: "SimulatedCluster", member: "SimulatedMember", process: Process, machine: Machine
+        self, cluster: "StormCluster", member: "StormMember", process: Process, machine: Machine
     ) -> None:
         self._cluster: Final = cluster
         self._member: Final = member

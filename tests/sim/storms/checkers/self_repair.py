@@ -8,16 +8,17 @@
 | ``twin`` | a member is not replaced by a process with its name, or a clone at another address |
 | ``one-at-a-time`` | while one member joins, no other one is added, and no running one is taken out |
 | ``repair-limit`` | a member is repaired only a few times, and then reports that its disk fails |
-| ``etcd-entries`` | a member of etcd could apply each entry (``entries.py``) |
+| ``etcd-entries`` | a member of etcd could apply each entry |
 | ``three-voters`` | the removal of an unreachable member leaves at least three voters |
 | ``stays-removed`` | a member that an operator has removed does not return with its files |
 | ``copies`` | a member keeps a bounded number of copies of its former files |
 | ``keeps-id`` | a member whose disk is intact keeps its ID, whatever crashes |
-| ``full-strength`` | with a healthy majority, all members soon vote again (``sim/faults/self_repair.py``) |
+| ``full-strength`` | with a healthy majority, all members soon vote again (``faults/self_repair.py``) |
 
-``raft_invariants.py`` has the first check, because it knows what each member has synced and sent.
+``lost_data.py`` has the first check, because it knows what each member has synced and sent.
 """
 
+import json
 from typing import TYPE_CHECKING, Final
 
 from kvorum.base import limits
@@ -25,13 +26,12 @@ from kvorum.cluster.conf_changes import Change, MemberInfo, decode_steps
 from kvorum.member.integrity.states import DataState
 from kvorum.member.start.bootstrap import JoinedCluster
 from kvorum.raft.codec import conf_change_of
-from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_NORMAL, Entry
-from kvorum.sim.checkers.entries import check_membership_change
+from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_CONF_CHANGE, ENTRY_NORMAL, Entry
 from kvorum.sim.trace import ViolationError
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
-    from kvorum.sim.member import SimulatedMember
+    from tests.sim.storms.cluster import StormCluster
+    from tests.sim.storms.member import StormMember
 
 TURN_SECONDS: Final = 8.0
 """For how long a member keeps its turn between the removal of its old ID and the addition of its new one."""
@@ -42,12 +42,32 @@ _DOUBTING: Final = (
     DataState.REMOVED,
     DataState.CLONE,
 )
+_MEMBER_FIELDS: Final = {
+    "id": int, "peerURLs": list, "isLearner": bool, "name": str, "clientURLs": list, "isPromote": bool,
+}  # fmt: skip
+"""The fields of etcd's ``ConfigChangeContext``."""
+
+
+def check_membership_change(entry: Entry) -> None:
+    """Raise ViolationError if a member of etcd would panic at a change, or read it differently.
+
+    It knows only the first form of a change, and does not read the context of a removal.
+    """
+    if entry.type != ENTRY_CONF_CHANGE:
+        raise ViolationError("etcd-entries", f"entry {entry.index} has a type that etcd does not apply")
+    change = conf_change_of(entry).as_v2()
+    if change.changes[0].type == CONF_CHANGE_REMOVE_NODE:
+        return
+    member = json.loads(change.context)
+    is_known = all(type(value) is _MEMBER_FIELDS.get(name) for name, value in member.items() if value)
+    if not is_known or member["id"] != change.changes[0].node_id:
+        raise ViolationError("etcd-entries", f"entry {entry.index} has the context {member}")
 
 
 class RepairChecker:
     """Follows the membership in the log, and checks each change and each start."""
 
-    def __init__(self, cluster: "SimulatedCluster") -> None:
+    def __init__(self, cluster: "StormCluster") -> None:
         self._cluster: Final = cluster
         self.listed: Final[dict[int, MemberInfo]] = {}
         self.changed_at = 0
@@ -57,9 +77,9 @@ class RepairChecker:
         """The IDs whose files a fault has changed."""
         self.barred: Final[set[str]] = set()
         """The members that an operator has removed, and whose directories are not emptied yet."""
-        self.may_force: SimulatedMember | None = None
+        self.may_force: StormMember | None = None
         """The member that an operator starts with ``--force-new-cluster``, until that start has succeeded."""
-        self.clones: Final[list[SimulatedMember]] = []
+        self.clones: Final[list[StormMember]] = []
         self.forced_out: Final[set[int]] = set()
         self._out_since: Final[dict[str, float]] = {}
         """When the old ID was removed, for each damaged member that has no new one yet."""
@@ -74,14 +94,14 @@ class RepairChecker:
         """Whether the cluster has an archive, and has written a key."""
         return self._cluster.profile.history and self._cluster.oracle.model.revision > 1
 
-    def is_harmed(self, member: "SimulatedMember") -> bool:
+    def is_harmed(self, member: "StormMember") -> bool:
         """Return whether a fault has changed a member's files since it got its ID."""
         return member.id in self.harmed
 
     # --- starts ---------------------------------------------------------------------------------------------
 
     def opens(
-        self, member: "SimulatedMember", *, founds: bool, joined: JoinedCluster | None, is_forced: bool
+        self, member: "StormMember", *, founds: bool, joined: JoinedCluster | None, is_forced: bool
     ) -> None:
         """Check a member that opens or creates its files."""
         if member.id in self.listed and member.id not in self._cluster.raft_checker.held:
@@ -97,12 +117,12 @@ class RepairChecker:
         if joined is not None and len(copies := self._copies(member)) > limits.MAX_SET_ASIDE_COPIES:
             raise ViolationError("copies", f"{member.name} keeps the copies {copies} of its files")
 
-    def _copies(self, member: "SimulatedMember") -> list[str]:
+    def _copies(self, member: "StormMember") -> list[str]:
         volume, folders = member.volume, (member.config.data_dir, member.config.wal_path)
         paths = [f"{folder}/set-aside" for folder in folders if volume.exists(f"{folder}/set-aside")]
         return sorted({name for path in paths for name in volume.list(path) if name.isdigit()})
 
-    def started(self, member: "SimulatedMember") -> None:
+    def started(self, member: "StormMember") -> None:
         """Check a member whose node starts."""
         if member in self.clones:
             raise ViolationError("twin", f"{member.name} starts on a copy of {member.config.name}")

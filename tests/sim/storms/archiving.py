@@ -28,14 +28,15 @@ from kvorum.base.time_search import crossings
 from kvorum.errors import EtcdError
 from kvorum.server.clocks.wall_clock import ClockReading, WallClock
 from kvorum.sim.parts import silent_log
-from kvorum.sim.platform.archive_store import REFUSALS, SimulatedStore
 from kvorum.sim.platform.machine import START_OF_TIME
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.mvcc.store import Store
+from tests.sim.storms.platform.archive_store import REFUSALS, SimulatedStore
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
-    from kvorum.sim.member import Running, SimulatedMember
+    from kvorum.sim.member import Running
+    from tests.sim.storms.cluster import StormCluster
+    from tests.sim.storms.member import StormMember
 
 CHECKER: Final = "archive"
 SCHEDULE: Final = Schedule(max_lag_seconds=0.5, snapshot_seconds=3.0, retention_seconds=12.0)
@@ -51,7 +52,7 @@ _SEARCHES: Final = 20
 class SimulatedArchive:
     """The archive of one run."""
 
-    def __init__(self, cluster: "SimulatedCluster", dice: random.Random) -> None:
+    def __init__(self, cluster: "StormCluster", dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
         self.store: Final = SimulatedStore(dice, self._check_removal)
@@ -65,10 +66,10 @@ class SimulatedArchive:
 
     # --- the members --------------------------------------------------------------------------------------
 
-    def _wall_seconds(self, member: "SimulatedMember") -> float:
+    def _wall_seconds(self, member: "StormMember") -> float:
         return member.machine.wall_seconds() + self._clock_errors.get(member.name, 0.0)
 
-    def attach(self, member: "SimulatedMember", running: "Running") -> None:
+    def attach(self, member: "StormMember", running: "Running") -> None:
         """Give a member its archiver, before its node starts."""
         loop = self._cluster.loop
         clock = WallClock(silent_log(), lambda: self._wall_seconds(member), lambda: loop.now)
@@ -99,11 +100,11 @@ class SimulatedArchive:
 
         running.process.create_task(run())
 
-    async def stop(self, member: "SimulatedMember") -> None:
+    async def stop(self, member: "StormMember") -> None:
         """Stop a member's archiver in order."""
         await self._archivers[member.name].stop()
 
-    def wrote_log(self, member: "SimulatedMember") -> None:
+    def wrote_log(self, member: "StormMember") -> None:
         """Record the time of a member's log file. The member has ended, and may have written to the last."""
         self._written_ms[member.name] = max(1, int(1000 * self._wall_seconds(member)))
 

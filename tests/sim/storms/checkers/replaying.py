@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.raft.types import Entry
 from kvorum.server.checks.replay import Replica, digest
-from kvorum.sim.member import SimulatedMember
 from kvorum.sim.parts import silent_log
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.mvcc.store import Store
+from tests.sim.storms.member import StormMember
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
+    from tests.sim.storms.cluster import StormCluster
 
 CHECKER: Final = "replay"
 
 
-def check(cluster: "SimulatedCluster", members: Sequence[SimulatedMember], directory: str) -> None:
+def check(cluster: "StormCluster", members: Sequence[StormMember], directory: str) -> None:
     """Apply the whole log to a fresh store, and compare it with the store of each member.
 
     Raises:

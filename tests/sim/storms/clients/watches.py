@@ -19,8 +19,9 @@ from kvorum.sim.trace import ViolationError
 from kvorum.state.watch.stream import INVALID_WATCH_ID, WatchStream
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
-    from kvorum.sim.member import Running, SimulatedMember
+    from kvorum.sim.member import Running
+    from tests.sim.storms.cluster import StormCluster
+    from tests.sim.storms.member import StormMember
 
 CHECKER: Final = "watch"
 RETRY_SECONDS: Final = 0.3
@@ -34,7 +35,7 @@ class Watch:
     """One watch of one range, over all the streams that it needs."""
 
     def __init__(
-        self, cluster: "SimulatedCluster", name: str, key: bytes, end: bytes, dice: random.Random
+        self, cluster: "StormCluster", name: str, key: bytes, end: bytes, dice: random.Random
     ) -> None:
         self._cluster: Final = cluster
         self.name: Final = name
@@ -177,13 +178,13 @@ class Watch:
 class SimulatedWatcher:
     """A client with some watches on one stream."""
 
-    def __init__(self, cluster: "SimulatedCluster", name: str, first_range: int, dice: random.Random) -> None:
+    def __init__(self, cluster: "StormCluster", name: str, first_range: int, dice: random.Random) -> None:
         """``first_range`` is the index of the first watch's range; the other watches use the next ones."""
         self._cluster: Final = cluster
         self.name: Final = name
         self._dice: Final = dice
         self._running: Running | None = None
-        self._member: SimulatedMember | None = None
+        self._member: StormMember | None = None
         self._stream: WatchStream | None = None
         self._reading = True
         self._scheduled = False

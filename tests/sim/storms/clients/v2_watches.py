@@ -16,8 +16,8 @@ from kvorum.storage.v2.hub import V2Watcher
 from kvorum.storage.v2.request import V2Request
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
     from kvorum.sim.member import Running
+    from tests.sim.storms.cluster import StormCluster
 
 _CHECKER: Final = "v2-watch"
 _ROUND_SECONDS: Final = 0.3
@@ -28,7 +28,7 @@ _STREAMS_IN_A_ROUND: Final = 12
 class V2Streams:
     """Opens streams in rounds, at one member in each round, and checks their events."""
 
-    def __init__(self, cluster: "SimulatedCluster", dice: random.Random) -> None:
+    def __init__(self, cluster: "StormCluster", dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
         self._connection: Final = Connection(cluster, dice)

@@ -13,21 +13,23 @@ from types import FrameType
 from typing import Final, final
 
 import kvorum
+from kvorum.sim.parts import InjectedMemoryError
 
 _PRODUCT: Final = os.path.dirname(kvorum.__file__) + os.sep
-_NOT_THE_MEMBER: Final = tuple(
-    _PRODUCT + name
-    for name in (
-        "storage/wal/memdisk", "sim/platform/network", "sim/checkers/responses",
-        "sim/checkers/raft_invariants", "sim/clients/leases", "sim/clients/v2", "sim/clients/watches",
-    )
-)  # fmt: skip
+_STORMS: Final = os.path.dirname(os.path.dirname(__file__)) + os.sep
+_NOT_THE_MEMBER: Final = (
+    *(
+        _PRODUCT + name
+        for name in (
+            "storage/wal/memdisk",
+            "sim/platform/network",
+            "sim/checkers/responses",
+            "sim/checkers/raft_invariants",
+        )
+    ),
+    *(_STORMS + name for name in ("checkers/lost_data", "clients/leases", "clients/v2", "clients/watches")),
+)
 """The simulated disk and network, and the checkers. They also call the product."""
-
-
-@final
-class InjectedMemoryError(MemoryError):
-    """A lack of memory that the simulator has caused."""
 
 
 def is_injected(error: BaseException | None) -> bool:

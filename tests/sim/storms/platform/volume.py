@@ -13,7 +13,6 @@ from typing import Any, Final, cast, final
 
 from kvorum.config.settings import Config
 from kvorum.member.integrity.records import FileSystem
-from kvorum.sim.platform.machine import SimulatedMachine
 from kvorum.storage.layout import RETIRED_FILE
 from kvorum.storage.own_directory import OwnDirectory
 from kvorum.storage.wal.decoder import SECTOR_BYTES
@@ -21,6 +20,7 @@ from kvorum.storage.wal.disk import Disk
 from kvorum.storage.wal.errors import WalError
 from kvorum.storage.wal.memdisk import MemoryDisk
 from kvorum.storage.wal.recovery import read_log, valid_snapshots
+from tests.sim.storms.platform.machine import StormMachine
 
 PAGE_BYTES: Final = 4096
 _META_PAGES: Final = 2
@@ -42,7 +42,7 @@ class VolumeCopy:
 class Volume:
     """The data directory of one machine, and its ``--wal-dir``. Implements ``Disk``."""
 
-    def __init__(self, machine: SimulatedMachine, config: Config) -> None:
+    def __init__(self, machine: StormMachine, config: Config) -> None:
         self._machine: Final = machine
         self._config: Final = config
         self._generation = 1

@@ -21,14 +21,14 @@ from kvorum.proto.v3election_pb2 import (
     ResignRequest,
 )
 from kvorum.proto.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest
-from kvorum.sim.clients.kv import SimulatedClient
 from kvorum.sim.trace import ViolationError
+from tests.sim.storms.clients.kv import StormClient
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from kvorum.sim.cluster import SimulatedCluster
-    from kvorum.sim.member import SimulatedMember
+    from tests.sim.storms.cluster import StormCluster
+    from tests.sim.storms.member import StormMember
 
 CHECKER: Final = "lock"
 LOCK: Final = b"lock"
@@ -43,10 +43,10 @@ FIRST_LEASE: Final = 7_000_000
 class Locker:
     """A client that takes a lock or campaigns, holds it for a moment, and releases it."""
 
-    def __init__(self, cluster: "SimulatedCluster", number: int, dice: random.Random) -> None:
+    def __init__(self, cluster: "StormCluster", number: int, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
-        self._client: Final = SimulatedClient(cluster, f"s{number}", dice)
+        self._client: Final = StormClient(cluster, f"s{number}", dice)
         self._lease = FIRST_LEASE + 1000 * number
 
     async def run(self) -> None:
@@ -67,7 +67,7 @@ class Locker:
         method: str,
         request: "Message",
         wait_seconds: float = WAIT_SECONDS,
-        member: "SimulatedMember | None" = None,
+        member: "StormMember | None" = None,
     ) -> bytes | None:
         """Call a method of a member, by default of any. Returns None unless the call succeeds."""
         member = member or self._cluster.shuffled(self._dice)[0]

@@ -8,10 +8,10 @@ from google.protobuf.message import Message
 
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission
-from kvorum.sim.clients.kv import LOGGED_OUT, SimulatedClient
+from tests.sim.storms.clients.kv import LOGGED_OUT, StormClient
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
+    from tests.sim.storms.cluster import StormCluster
 
 SERVICE: Final = "/etcdserverpb.Auth/"
 ROOT: Final = "root"
@@ -52,10 +52,10 @@ LATER: Final[tuple[tuple[str, Message], ...]] = (
 class Administrator:
     """A client that manages the users."""
 
-    def __init__(self, cluster: "SimulatedCluster", dice: random.Random) -> None:
+    def __init__(self, cluster: "StormCluster", dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
-        self._client: Final = SimulatedClient(cluster, "admin", dice)
+        self._client: Final = StormClient(cluster, "admin", dice)
 
     async def run(self) -> None:
         """Create the users, change them during the storm, and disable authentication at the end."""

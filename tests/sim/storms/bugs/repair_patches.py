@@ -20,11 +20,6 @@ def skip_coroutine(_original: Function) -> Function:
     return skipped
 
 
-def always_true(_original: Function) -> Function:
-    """Return True."""
-    return lambda *_arguments: True
-
-
 def false_property(_original: Function) -> Any:
     """Make a property False."""
     return property(lambda _self: False)

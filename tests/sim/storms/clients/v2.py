@@ -1,7 +1,7 @@
 """Clients of the v2 API.
 
-Each key is a register. ``sim/checkers/linearizability.py`` searches for an order of operations that explains
-all responses.
+Each key is a register. ``kvorum.sim.checkers.linearizability`` searches for an order of operations that
+explains all responses.
 """
 
 import asyncio
@@ -18,8 +18,8 @@ from kvorum.storage.v2.request import V2Request
 
 if TYPE_CHECKING:
     from kvorum.server.v2.store import Outcome as V2Outcome
-    from kvorum.sim.cluster import SimulatedCluster
     from kvorum.sim.member import Running
+    from tests.sim.storms.cluster import StormCluster
 
 PATIENCE_SECONDS: Final = 8.0
 TTL_NANOSECONDS: Final = 2_000_000_000
@@ -30,7 +30,7 @@ class V2Client:
     """One client of the v2 API. It adds what it does to each key to ``steps``."""
 
     def __init__(
-        self, cluster: "SimulatedCluster", name: str, dice: random.Random, steps: dict[str, list[Step]]
+        self, cluster: "StormCluster", name: str, dice: random.Random, steps: dict[str, list[Step]]
     ) -> None:
         self._cluster: Final = cluster
         self._name: Final = name

@@ -16,13 +16,14 @@ from kvorum.proto.rpc_pb2 import (
     HashKVResponse,
 )
 from kvorum.sim.checkers.model import set_number
-from kvorum.sim.clients.kv import Outcome, SimulatedClient
+from kvorum.sim.clients.kv import Outcome
 from kvorum.sim.clients.workload import UNKNOWN_ENUM
 from kvorum.sim.trace import ViolationError
+from tests.sim.storms.clients.kv import StormClient
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
     from kvorum.sim.member import Running
+    from tests.sim.storms.cluster import StormCluster
 
 NOSPACE: Final = 1
 CORRUPT: Final = 2
@@ -37,10 +38,10 @@ HANG_UP_SECONDS: Final = 0.02
 class Maintainer:
     """An operator who runs maintenance requests."""
 
-    def __init__(self, cluster: "SimulatedCluster", name: str, dice: random.Random) -> None:
+    def __init__(self, cluster: "StormCluster", name: str, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
-        self._client: Final = SimulatedClient(cluster, name, dice)
+        self._client: Final = StormClient(cluster, name, dice)
         self._hashes: Final[dict[tuple[int, int], tuple[int, str]]] = {}
         """The hash and the first member that returned it, by revision and compacted revision."""
         self._second_hashes: Final[dict[tuple[int, int], tuple[int, str]]] = {}

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple, final
 from kvorum.proto.auth_pb2 import Permission
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import TxnRequest
+from kvorum.sim.checkers.model import RefusedError
 
 USER_EMPTY: Final = "etcdserver: user name is empty"
 USER_EXISTS: Final = "etcdserver: user name already exists"
@@ -21,10 +22,6 @@ NOT_ENABLED: Final = "etcdserver: authentication is not enabled"
 
 ROOT: Final = "root"
 Keys = tuple[bytes, bytes]
-
-
-class RefusedError(Exception):
-    """A request fails and changes nothing. The text is the error that the client receives."""
 
 
 class Access(NamedTuple):

@@ -33,16 +33,17 @@ from kvorum.errors import EtcdError
 from kvorum.member.integrity.records import MemberRecords
 from kvorum.member.integrity.states import REPAIR_LIMIT
 from kvorum.sim.faults.membership import MembershipFaults
-from kvorum.sim.faults.nemesis import Nemesis
-from kvorum.sim.member import Running, SimulatedMember
+from kvorum.sim.member import Running
 from kvorum.sim.parts import DISK_ERRORS
-from kvorum.sim.platform.volume import VolumeCopy
-from kvorum.sim.self_repair import SimulatedRepair
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.layout import IDENTITY_FILE
+from tests.sim.storms.faults.nemesis import StormNemesis
+from tests.sim.storms.member import StormMember
+from tests.sim.storms.platform.volume import VolumeCopy
+from tests.sim.storms.self_repair import SimulatedRepair
 
 if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
+    from tests.sim.storms.cluster import StormCluster
 
 RECOVERY_SECONDS: Final = 60.0
 """The time after the storm within which all members must vote again. Two repairs may have to wait for the
@@ -59,7 +60,7 @@ def _unless_disk_fails(write: Callable[[], None]) -> None:
         write()
 
 
-def _advises_replacement(member: SimulatedMember) -> bool:
+def _advises_replacement(member: StormMember) -> bool:
     """Return whether a member's problems or its last exit name the procedure replace-member."""
     shell = member.self_repair and member.self_repair.shell
     problems = member.running.node.problems if member.running else shell and shell.problems
@@ -71,7 +72,7 @@ def _advises_replacement(member: SimulatedMember) -> bool:
 class RepairFaults:
     """Harms disks, starts twins, removes members as an operator, and waits for the cluster's recovery."""
 
-    def __init__(self, cluster: "SimulatedCluster", nemesis: Nemesis, dice: random.Random) -> None:
+    def __init__(self, cluster: "StormCluster", nemesis: StormNemesis, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._checker: Final = cluster.repair_checker
         self._nemesis: Final = nemesis
@@ -84,7 +85,7 @@ class RepairFaults:
         """The IDs whose removal an operator has asked for."""
         self._is_founded: Final = asyncio.Event()
         self._is_over = False
-        self._faults: Final[dict[str, Callable[[SimulatedMember], None]]] = {
+        self._faults: Final[dict[str, Callable[[StormMember], None]]] = {
             "wipe": self._wipe,
             "lose_file": self._lose_file,
             "flip_database": self._flip_database,
@@ -97,7 +98,7 @@ class RepairFaults:
         }
 
     @property
-    def _members(self) -> list[SimulatedMember]:
+    def _members(self) -> list[StormMember]:
         return self._cluster.members[: self._cluster.profile.members]
 
     def _note(self, text: str) -> None:
@@ -131,10 +132,10 @@ class RepairFaults:
                 member = leader
             await self._cause(name, member)
 
-    def _any(self) -> SimulatedMember:
+    def _any(self) -> StormMember:
         return self._dice.choice(self._members)
 
-    async def _cause(self, name: str, member: SimulatedMember) -> None:
+    async def _cause(self, name: str, member: StormMember) -> None:
         if name == "twin":
             self._start_twin(member)
         elif name == "clone":
@@ -165,18 +166,18 @@ class RepairFaults:
 
     # --- who is healthy -------------------------------------------------------------------------------------
 
-    def _is_healthy(self, member: SimulatedMember) -> bool:
+    def _is_healthy(self, member: StormMember) -> bool:
         is_intact = member.id not in self._checker.harmed and member.id not in self._leaving
         return is_intact and member.id in self._checker.voters
 
-    def _has_majority(self, without: SimulatedMember | None = None) -> bool:
+    def _has_majority(self, without: StormMember | None = None) -> bool:
         """Return whether the healthy voters are a majority, also after the promotion of a harmed learner."""
         healthy = {one.id for one in self._members if self._is_healthy(one) and one is not without}
         harmed = self._checker.harmed | {0 if without is None else without.id}
         counted = [one for one in self._checker.listed.values() if not one.is_learner or one.id in harmed]
         return 2 * len(healthy) > len(counted)
 
-    def _may_harm(self, member: SimulatedMember) -> bool:
+    def _may_harm(self, member: StormMember) -> bool:
         cluster = self._cluster
         others = [one for one in self._members if one is not member]
         if member.id in self._leaving:
@@ -205,7 +206,7 @@ class RepairFaults:
     # --- disks ----------------------------------------------------------------------------------------------
 
     def _when_stopped(
-        self, member: SimulatedMember, what: str, harm: Callable[..., None], *given: object
+        self, member: StormMember, what: str, harm: Callable[..., None], *given: object
     ) -> None:
         """End a member in one of three ways, and change its files before its next start."""
         self._checker.harmed.add(member.id)
@@ -219,7 +220,7 @@ class RepairFaults:
         else:
             self._cluster.crashed(member, power=self._dice.random() < 0.5)
 
-    def _at_any_time(self, member: SimulatedMember, what: str, harm: Callable[[], None]) -> None:
+    def _at_any_time(self, member: StormMember, what: str, harm: Callable[[], None]) -> None:
         if member.running is None or member.machine.has_fault or self._dice.random() < 0.4:
             self._when_stopped(member, f"{what} while it is down", harm)
         else:
@@ -227,24 +228,24 @@ class RepairFaults:
             self._note(f"{member.name} {what} while it runs")
             harm()
 
-    def _wipe(self, member: SimulatedMember) -> None:
+    def _wipe(self, member: StormMember) -> None:
         if self._cluster.profile.default_flags:
             state = self._dice.choice(("new", "existing"))
             member.config = replace(member.config, initial_cluster_state=state)
         self._when_stopped(member, "gets an empty disk", member.volume.wipe)
 
-    def _retire(self, member: SimulatedMember) -> None:
+    def _retire(self, member: StormMember) -> None:
         """Leave the record of a repair that has begun while the member still had ``--auto-repair``."""
         retire = partial(MemberRecords(member.config, member.volume.files).retire, "it has found damage")
         self._when_stopped(member, "is retired", _unless_disk_fails, retire)
 
-    def _lose_file(self, member: SimulatedMember) -> None:
+    def _lose_file(self, member: StormMember) -> None:
         config = member.config
         path = str(self._dice.choice((config.data_dir, config.wal_path, config.database_path)))
         what = f"loses {path.removeprefix(self._cluster.directory)}"
         self._when_stopped(member, what, member.volume.wipe, path)
 
-    def _fail_again(self, member: SimulatedMember) -> None:
+    def _fail_again(self, member: StormMember) -> None:
         if member.id not in self._checker.voters or member.running is None or not self._may_harm(member):
             return
         if self._dice.random() < 0.3:
@@ -252,36 +253,36 @@ class RepairFaults:
         else:
             self._when_stopped(member, "loses its log", member.volume.wipe, str(member.config.wal_path))
 
-    def _flip_database(self, member: SimulatedMember) -> None:
+    def _flip_database(self, member: StormMember) -> None:
         values = [now.value for now in self._cluster.oracle.model.keys.values() if len(now.value) > 3]
         if values:
             flip = partial(member.volume.flip_in_database, self._dice.choice(values), self._dice)
             self._at_any_time(member, "has a bit flipped in its database", flip)
 
-    def _flip_page(self, member: SimulatedMember) -> None:
+    def _flip_page(self, member: StormMember) -> None:
         """Damage LMDB's structure. Under a running member, that could end the simulator with a signal."""
         self._when_stopped(member, "has a bit flipped in a page", member.volume.flip_in_page, self._dice)
 
-    def _flip_log(self, member: SimulatedMember) -> None:
+    def _flip_log(self, member: StormMember) -> None:
         flip = partial(member.volume.flip_in_log, self._dice)
         self._at_any_time(member, "has a bit flipped in its log", flip)
 
-    def _flip_records(self, member: SimulatedMember) -> None:
+    def _flip_records(self, member: StormMember) -> None:
         flip = partial(member.volume.flip_in_records, self._dice)
         self._at_any_time(member, "has a bit flipped in a small file", flip)
 
-    def _lose_database_write(self, member: SimulatedMember) -> None:
+    def _lose_database_write(self, member: StormMember) -> None:
         """Return a page to older contents. As in ``_flip_page``, that can damage LMDB's structure."""
         if (copy := self._copies.get(member.name)) is not None:
             lose = partial(member.volume.lose_write_of_database, copy, self._dice)
             self._when_stopped(member, "loses a write of its database", lose)
 
-    def _old_copy(self, member: SimulatedMember) -> None:
+    def _old_copy(self, member: StormMember) -> None:
         if (copy := self._copies.get(member.name)) is not None:
             restore = partial(member.volume.restore, copy, leaves_trace=True)
             self._when_stopped(member, "gets an old copy of its files", restore)
 
-    async def _with_informed_peer(self, member: SimulatedMember, *, is_snapshot: bool) -> None:
+    async def _with_informed_peer(self, member: StormMember, *, is_snapshot: bool) -> None:
         """Roll a member back without a trace, under one of the three conditions that make this safe.
 
         - A follower reaches the leader, which knows of each acknowledgement at once.
@@ -320,9 +321,7 @@ class RepairFaults:
             self._roll_back(member, copy if is_snapshot else None, peers)
             await asyncio.sleep(election_seconds * (1 if len(peers) == 1 else 4))
 
-    def _roll_back(
-        self, member: SimulatedMember, copy: VolumeCopy | None, peers: list[SimulatedMember]
-    ) -> None:
+    def _roll_back(self, member: StormMember, copy: VolumeCopy | None, peers: list[StormMember]) -> None:
         self._checker.harmed.add(member.id)
         self._cluster.crashed(member, power=False)
         names = " ".join(one.name for one in peers)
@@ -337,7 +336,7 @@ class RepairFaults:
 
     # --- operators ------------------------------------------------------------------------------------------
 
-    def _start_twin(self, member: SimulatedMember, *, is_clone: bool = False) -> None:
+    def _start_twin(self, member: StormMember, *, is_clone: bool = False) -> None:
         """Start a process with a member's name for a while: a blank one, or a clone at its own address."""
         cluster = self._cluster
         if cluster.profile.remove_after_seconds or any(one.process for one in cluster.members if one.removed):
@@ -353,12 +352,12 @@ class RepairFaults:
         twin.start()
         cluster.loop.call_later(self._dice.uniform(2.0, 8.0), self._end_twin, twin)
 
-    def _end_twin(self, twin: SimulatedMember) -> None:
+    def _end_twin(self, twin: StormMember) -> None:
         self._checker.harmed.add(twin.id)
         if twin.process is not None and not self._cluster.is_over:
             self._cluster.crashed(twin, power=False)
 
-    def _remove(self, member: SimulatedMember) -> None:
+    def _remove(self, member: StormMember) -> None:
         """Remove a member as an operator does, and leave it running with its files."""
         leader = self._cluster.leader()
         if (
@@ -404,7 +403,7 @@ class RepairFaults:
                 if (leader := cluster.leader()) is not None and not leader.require().process.paused:
                     self._look_after(member, leader.require())
 
-    def _look_after(self, member: SimulatedMember, leader: Running) -> None:
+    def _look_after(self, member: StormMember, leader: Running) -> None:
         """Take the next step of the procedure replace-member."""
         checker, urls = self._checker, tuple(map(str, member.config.advertise_peer_urls))
         entry = next((one for one in checker.listed.values() if one.peer_urls == urls), None)
@@ -490,7 +489,7 @@ class RepairFaults:
         await self._forget_flag(survivor, is_record_damaged=True)
         return True
 
-    async def _forget_flag(self, survivor: SimulatedMember, *, is_record_damaged: bool) -> None:
+    async def _forget_flag(self, survivor: StormMember, *, is_record_damaged: bool) -> None:
         """Start the survivor again with ``--force-new-cluster``, at a moment without a quorum."""
         self._note(f"the power fails, and {survivor.name} starts first, still with --force-new-cluster")
         for member in self._members:

@@ -1,0 +1,13 @@
+"""Run the complete simulator (``storms/``): ``python -m tests.sim``."""
+
+import sys
+
+from kvorum.sim.bugs.source_imports import prefer_source
+
+if any(argument.startswith("--bug") for argument in sys.argv):
+    prefer_source()
+
+from kvorum.sim.cli import run_program
+from tests.sim.storms.command import STORMS
+
+run_program(STORMS)

@@ -1,0 +1,1 @@
+"""Deliberate bugs in Kvorum's own machinery, which test the checkers."""

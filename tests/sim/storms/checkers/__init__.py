@@ -1,0 +1,1 @@
+"""The checkers of Kvorum's own machinery, and the model of users and alarms."""

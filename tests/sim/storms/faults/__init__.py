@@ -1,0 +1,1 @@
+"""The faults that test Kvorum's own machinery."""

@@ -1,0 +1,1 @@
+"""What the members of a storm run on, beyond the parts of ``kvorum.sim.platform``."""
