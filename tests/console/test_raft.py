@@ -24,8 +24,8 @@ from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.long
 
-LONG_SEED = 4427
-"""Its recording has 10 MB."""
+LONG_SEED = 4985
+"""Its recording has 5 MB."""
 
 
 class Seen:

@@ -33,7 +33,7 @@ CONNECT_SECONDS: Final = 0.5
 class SimulatedCluster:
     """The members of one run. ``members`` holds every member that ever existed, in the order of creation."""
 
-    member_type = SimulatedMember
+    member_type: type[SimulatedMember] = SimulatedMember
     machine_type = SimulatedMachine
 
     def __init__(
@@ -151,12 +151,6 @@ class SimulatedCluster:
         """Return one of the cluster's members, running or not."""
         there = [member for member in self.members if member.starts and not member.removed]
         return there[number % len(there)]
-
-    def shuffled(self, dice: random.Random) -> list[SimulatedMember]:
-        """Return the cluster's members, running or not, in random order."""
-        there = [member for member in self.members if member.starts and not member.removed]
-        dice.shuffle(there)
-        return there
 
     @property
     def up(self) -> list[SimulatedMember]:

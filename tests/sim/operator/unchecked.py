@@ -8,6 +8,7 @@ from tests.sim.storms.checkers.self_repair import RepairChecker
 
 if TYPE_CHECKING:
     from kvorum.raft.types import Message
+    from kvorum.sim.member import SimulatedMember
     from tests.sim.storms.member import StormMember
 
 
@@ -21,7 +22,7 @@ class UncheckedRaft(StormRaftChecker):
 
     started = durable = syncs_database = installed = configured = _ignore
 
-    def check(self, member: "StormMember") -> None:
+    def check(self, member: "SimulatedMember") -> None:
         """Count a step, and note a new leader."""
         self.steps += 1
         raft = None if member.running is None else member.running.parts.raft
@@ -29,7 +30,7 @@ class UncheckedRaft(StormRaftChecker):
             self.leaders[raft.term] = member.id
             self._trace.note(f"{member.name} leads term {raft.term}")
 
-    def sent(self, _member: "StormMember", _message: "Message") -> None:
+    def sent(self, _member: "SimulatedMember", _message: "Message") -> None:
         """Count a message."""
         self.messages += 1
 

@@ -48,7 +48,6 @@ class StormCluster(SimulatedCluster):
         add: Callable[[str, Sequence[str], str], StormMember]  # type: ignore[assignment]
         leader: Callable[[], StormMember | None]
         nth: Callable[[int], StormMember]  # type: ignore[assignment]
-        shuffled: Callable[[random.Random], list[StormMember]]  # type: ignore[assignment]
 
     def __init__(self, profile: StormProfile, dice: random.Random, *arguments: Any) -> None:
         super().__init__(profile, dice, *arguments)
@@ -95,6 +94,12 @@ class StormCluster(SimulatedCluster):
         if self.moved_to.get(name, host) != host:
             return None
         return next((member for member in self.members if member.name == name), None)
+
+    def shuffled(self, dice: random.Random) -> list[StormMember]:
+        """Return the cluster's members, running or not, in random order."""
+        there = [member for member in self.members if member.starts and not member.removed]
+        dice.shuffle(there)
+        return there
 
     def new_twin(self, member: StormMember, *, has_own_address: bool) -> StormMember:
         """Create a machine with a member's flags. No client uses it, and it is not restarted."""

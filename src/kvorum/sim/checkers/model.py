@@ -141,15 +141,6 @@ class Model:
         names = [request.key] if not end else sorted(k for k in self.past if in_range(k, request.key, end))
         return _response(request, [(name, now) for name in names if (now := self.at(name, at)) is not None])
 
-    def first_created(self, prefix: bytes, revision: int) -> tuple[bytes, int]:
-        """Return the oldest key with a prefix at ``revision`` and its create revision.
-
-        Returns b"" and 0 without one.
-        """
-        there = [(now.create, key) for key in self.past if (now := self.at(key, revision)) is not None]
-        create, key = min((each for each in there if each[1].startswith(prefix)), default=(0, b""))
-        return key, create
-
     # --- applying -----------------------------------------------------------------------------------------
 
     def apply(self, entry: Entry, request: InternalRaftRequest | None) -> Answer:

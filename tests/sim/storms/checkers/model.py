@@ -31,6 +31,15 @@ class StormModel(Model):
         self.users: Final = Users()
         self._operations["alarm"] = self._alarm
 
+    def first_created(self, prefix: bytes, revision: int) -> tuple[bytes, int]:
+        """Return the oldest key with a prefix at ``revision`` and its create revision.
+
+        Returns b"" and 0 without one.
+        """
+        there = [(now.create, key) for key in self.past if (now := self.at(key, revision)) is not None]
+        create, key = min((each for each in there if each[1].startswith(prefix)), default=(0, b""))
+        return key, create
+
     def _execute(self, kind: str, request: InternalRaftRequest) -> object:
         body: Any = getattr(request, kind)
         lease = body.lease if kind == "put" else body.ID if kind == "lease_revoke" else 0

@@ -9,7 +9,7 @@ import { Player } from "./player.js";
 import { Recording } from "./recording.js";
 
 /** A short run with five members, partitions, crashes and elections. */
-const FIRST_SEED = "396";
+const FIRST_SEED = "1728";
 
 export class SimulatedRaft extends Component {
   #seed = codeInput({
