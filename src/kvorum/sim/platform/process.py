@@ -7,13 +7,13 @@ ends. Time and order come from the ``SimulatedLoop`` that all members share.
 
 import asyncio
 import contextvars
-import io
 import signal
 from asyncio import events
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
 from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, Final, Protocol, TypeVar, TypeVarTuple, final
 
 from kvorum.runtime.helpers.child import STANDARD_INPUT
@@ -59,6 +59,8 @@ class Process(asyncio.BaseEventLoop):
         self._backlog: list[asyncio.Handle] = []
         self._tasks: Final[dict[asyncio.Task[Any], None]] = {}
         self._last_steps: Final[deque[asyncio.Handle]] = deque()
+        self._closings: Final[list[Callable[[], object]]] = []
+        """The jobs that close files. The process may die before they run, and closing twice does no harm."""
         self._work_ends = 0.0
         self.alive = True
         self.paused = False
@@ -180,6 +182,8 @@ class Process(asyncio.BaseEventLoop):
                 if isinstance(coroutine, Coroutine):
                     with suppress(RuntimeError):  # it awaits something while it ends
                         coroutine.close()
+        while self._closings:
+            self._closings.pop()()
         self.close()
 
     # --- the rest of asyncio's loop interface ---------------------------------------------------------------
@@ -233,8 +237,8 @@ class Process(asyncio.BaseEventLoop):
                 func(*args)
             done.cancel()
             return done
-        if isinstance(getattr(func, "__self__", None), io.IOBase) and func.__name__ == "close":
-            func(*args)  # the process may die before the job runs, and closing twice does no harm
+        if executor is None and getattr(func, "__name__", "") == "close":
+            self._closings.append(partial(func, *args))
         self._work_ends = max(self._work_ends, self.time()) + self._environment.work_seconds()
         self.call_at(self._work_ends, _do_work, done, func, args)
         return done
