@@ -393,6 +393,21 @@ class RepairFaults:
                 self._checker.barred.discard(member.name)
                 self._when_stopped(member, "gets a new disk from an operator", member.volume.wipe)
 
+    def _remove_successors(self) -> None:
+        """Remove a twin that has rightly joined at its own address, after an operator had removed a member.
+
+        The twin has ended, and the member with its name advises this.
+        """
+        cluster = self._cluster
+        if not self._leaving or (leader := cluster.leader()) is None:
+            return
+        freed = {cluster.by_id[one].config.name for one in self._leaving & self._checker.removed}
+        addresses = {tuple(map(str, one.config.advertise_peer_urls)) for one in self._members}
+        for twin in cluster.members[cluster.profile.members :]:
+            entry = self._checker.listed.get(twin.id)
+            if entry is not None and twin.config.name in freed and entry.peer_urls not in addresses:
+                self._commands.propose(leader.require(), conf_changes.removing(twin.id))
+
     async def follow_advice(self) -> None:
         """Replace each member that advises it, and promote the new ones. Any command may fail."""
         cluster = self._cluster
@@ -446,6 +461,7 @@ class RepairFaults:
             await asyncio.sleep(5 * _CHECK_SECONDS)
             if not cluster.profile.default_flags:
                 self._replace_disks()
+                self._remove_successors()
             if weakness := self._weakness():
                 if cluster.loop.now > until:
                     states = "; ".join(f"{one.name} {one.describe()}" for one in self._members)
