@@ -6,7 +6,6 @@ with the files that the last run left on the disk.
 """
 
 import asyncio
-import os
 import shutil
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
@@ -481,11 +480,6 @@ class SimulatedMember:
         if self.process is not None:
             self.crash(power=False)
         shutil.rmtree(self.machine.directory, ignore_errors=True)
-
-    @property
-    def database_path(self) -> str:
-        """The directory of the member's LMDB file."""
-        return os.path.join(self.machine.directory, "member", "snap")
 
 
 def _never() -> bool:
