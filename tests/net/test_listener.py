@@ -12,7 +12,8 @@ import pytest
 
 from kvorum.base import limits
 from kvorum.base.urls import parse_url
-from kvorum.net.grpc.server import GrpcServer, UnaryCall
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpResponse
 from kvorum.net.listener import Listener

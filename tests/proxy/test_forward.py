@@ -8,7 +8,8 @@ from contextlib import asynccontextmanager
 import pytest
 
 from kvorum.base.urls import Url, parse_url
-from kvorum.net.grpc.server import GrpcOptions, GrpcServer
+from kvorum.net.grpc.methods import GrpcOptions
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener

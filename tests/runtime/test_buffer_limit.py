@@ -13,7 +13,9 @@ import hpack
 import pytest
 
 from kvorum.base import limits
-from kvorum.net.grpc.server import GrpcOptions, GrpcServer, StreamCall
+from kvorum.net.grpc.methods import GrpcOptions
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.http2 import frames
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.net.http1.serving import Serving, serving

@@ -7,7 +7,7 @@ import pytest
 
 from kvorum import errors
 from kvorum.cluster import conf_changes
-from kvorum.cluster.membership import MemberInfo
+from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.proto.rpc_pb2 import (
     LeaseCheckpoint,
     LeaseCheckpointRequest,

@@ -9,7 +9,8 @@ from typing import Final, final
 from kvorum.api.gate import Gate
 from kvorum.api.http.access_control import AccessController
 from kvorum.net.calls import Caller, CallRecord
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.tls.identity import CERTIFICATE_NAME, TransportInfo
 

@@ -22,7 +22,8 @@ from kvorum.api.permits import Permits
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import GrpcCall
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.tls.identity import TransportInfo
 from kvorum.runtime.timers import Timers
 from kvorum.server.auth import Auth

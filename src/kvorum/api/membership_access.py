@@ -12,7 +12,7 @@ from kvorum.api.http.v3_users import V3Users
 from kvorum.api.v2.credentials import UpToDate, V2Access
 from kvorum.api.v2.responses import MessageError
 from kvorum.errors import ERR_PERMISSION_DENIED, EtcdError
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.server.position import MemberPosition
 from kvorum.telemetry.logging import Logger

@@ -10,7 +10,8 @@ from typing import Final, TypeAlias, final
 
 from kvorum import errors
 from kvorum.errors import EtcdError
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.state.auth.identity import ANONYMOUS, Identity, identity_of
 from kvorum.state.auth.store import AuthStore
 

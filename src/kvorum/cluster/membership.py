@@ -24,8 +24,6 @@ from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, CONF_CHANGE_UPDATE_NODE
 from kvorum.runtime import failpoint
 from kvorum.telemetry.logging import Logger, hex_id
 
-__all__ = ["Cluster", "MemberInfo", "Mirror"]
-
 _VERSION_KEY: Final = b"clusterVersion"
 _DOWNGRADE_KEY: Final = b"downgrade"
 _REMOVED: Final = b"removed"

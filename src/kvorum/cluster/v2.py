@@ -19,7 +19,8 @@ from contextlib import suppress
 from typing import Final, final
 
 from kvorum.base.go_json import json_text
-from kvorum.cluster.membership import Cluster, MemberInfo
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.cluster.membership import Cluster
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.store import V2Store
 from kvorum.telemetry.logging import hex_id

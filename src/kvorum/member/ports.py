@@ -17,7 +17,8 @@ from kvorum.base.urls import Url, format_cluster
 from kvorum.config.settings import Config
 from kvorum.member.security import Security
 from kvorum.net.connection_limit import ConnectionLimit
-from kvorum.net.grpc.server import GrpcOptions, GrpcServer
+from kvorum.net.grpc.methods import GrpcOptions
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.server import HttpServer, timed_server
 from kvorum.net.listener import Listener
 from kvorum.net.overflow import overflow_listener, probe_server

@@ -24,7 +24,7 @@ from kvorum.net.grpc.connection import (
     UnaryHandler,
 )
 from kvorum.net.grpc.methods import MethodTable
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.control_frames import ConnectionControl
 from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
 from kvorum.net.http2.streams import ResponseTemplate

@@ -12,7 +12,8 @@ from kvorum import errors
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.base import limits
 from kvorum.errors import EtcdError
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from tests.net.grpc.grpc_kit import SECONDS, Running, channel, running
 from tests.support.memory import budget_with
 

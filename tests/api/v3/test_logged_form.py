@@ -8,7 +8,9 @@ import pytest
 from kvorum.api.json.direct import DirectConnection
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base.steps import finish
-from kvorum.net.grpc.server import GrpcOptions, GrpcServer, UnaryCall
+from kvorum.net.grpc.methods import GrpcOptions
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.state.apply import decode

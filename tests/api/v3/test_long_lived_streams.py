@@ -9,7 +9,7 @@ import pytest
 
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.errors import DATA_LOSS, ERR_NO_LEADER, ERR_STOPPED, EtcdError
-from kvorum.net.grpc.server import StreamCall
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.server.integrity import WRONG_DATA, Cause, Integrity
 from tests.net.grpc.grpc_kit import SECONDS, RawClient, Running, channel, running
 from tests.support.waiting import wait_until

@@ -10,7 +10,8 @@ from kvorum.cluster.discovery.errors import UnavailableError
 from kvorum.cluster.discovery.registry_client import RegistryClient, credentials, settings_of
 from kvorum.config.settings import Config, ConfigError
 from kvorum.config.sources import load
-from kvorum.net.grpc.server import GrpcServer, StreamCall
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.telemetry.logging import Logger
 from tests.net.http1.serving import serving
 

@@ -11,7 +11,8 @@ from kvorum.base.urls import Url, parse_url
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import SnapshotToSend
 from kvorum.cluster.peer.transport import PeerTransport
-from kvorum.net.grpc.server import GrpcOptions, GrpcServer
+from kvorum.net.grpc.methods import GrpcOptions
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener
 from kvorum.raft.types import Message, Snapshot

@@ -18,7 +18,10 @@ import h2.exceptions
 import uvloop
 
 from kvorum.errors import ERR_LEASE_NOT_FOUND, OUT_OF_RANGE
-from kvorum.net.grpc.server import GrpcOptions, GrpcServer, StreamCall, UnaryCall
+from kvorum.net.grpc.methods import GrpcOptions
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 
 SECONDS: Final = 20.0
 Fields = Mapping[str, str | None]

@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from kvorum.errors import ERR_LEASE_NOT_FOUND, OK, OUT_OF_RANGE
-from kvorum.net.grpc.server import GrpcOptions
+from kvorum.net.grpc.methods import GrpcOptions
 from tests.net.grpc.grpc_kit import LOOPS, SECONDS, Running, channel, running
 from tests.support.waiting import NEVER_SECONDS, wait_until
 

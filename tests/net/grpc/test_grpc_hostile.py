@@ -12,7 +12,9 @@ from typing import Any, Final, final
 import pytest
 
 from kvorum.base import limits
-from kvorum.net.grpc.server import GrpcOptions, StreamCall, UnaryCall
+from kvorum.net.grpc.methods import GrpcOptions
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2 import frames
 from kvorum.net.http2.frames import DEFAULT_WINDOW, ENHANCE_YOUR_CALM, MAX_WINDOW, PROTOCOL_ERROR, frame
 from kvorum.runtime.scheduler import SHARES, scheduler_of

@@ -13,7 +13,8 @@ from h2.settings import SettingCodes
 
 from kvorum.api.json import to_json
 from kvorum.base.limits import STREAM_MEMORY_SHARE
-from kvorum.net.grpc.server import GrpcServer, UnaryCall
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import grpc_reflection_v1_pb2 as reflection
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.kv_pb2 import KeyValue

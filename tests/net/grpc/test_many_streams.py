@@ -8,7 +8,8 @@ from contextlib import ExitStack
 from typing import Final
 
 from kvorum.base import limits
-from kvorum.net.grpc.server import GrpcServer, StreamCall
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.http2 import frames
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.net.http1.serving import Serving, serving

@@ -9,7 +9,8 @@ from google.protobuf.descriptor_pool import DescriptorPool
 
 from kvorum.net.grpc.health import HealthService
 from kvorum.net.grpc.reflection import ReflectionService
-from kvorum.net.grpc.server import GrpcServer, UnaryCall
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import grpc_reflection_v1_pb2 as v1
 from kvorum.proto import grpc_reflection_v1alpha_pb2 as v1alpha
 from kvorum.proto import rpc_pb2

@@ -17,7 +17,8 @@ import pytest
 from kvorum.base import limits
 from kvorum.base.urls import Url, parse_url
 from kvorum.net import host_names
-from kvorum.net.grpc.server import GrpcOptions, GrpcServer
+from kvorum.net.grpc.methods import GrpcOptions
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.client import PEER_IDLE_CONNECTIONS, HttpClient
 from kvorum.net.http1.client_connection import NotSentError, RequestError
 from kvorum.net.http1.server import HttpServer

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from kvorum.cluster.membership import MemberInfo
+from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.proto.rpc_pb2 import CompactionRequest, PutRequest
 from kvorum.server.maintenance.background_jobs import Hashes
 from kvorum.server.maintenance.corruption import (

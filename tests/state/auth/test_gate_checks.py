@@ -17,7 +17,8 @@ from kvorum.api.gate import (
     token_of,
 )
 from kvorum.api.json.direct import DirectConnection
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
 from kvorum.runtime.scheduler import Lane
 from kvorum.state.auth.identity import ANONYMOUS, Identity

@@ -18,7 +18,7 @@ from kvorum import errors
 from kvorum.api.v3.concurrency.local_client import LocalClient, put
 from kvorum.api.v3.concurrency.queues import QueueEntry, Queues
 from kvorum.base import limits
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.frames import CANCEL
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb

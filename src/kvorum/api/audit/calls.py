@@ -20,7 +20,7 @@ from kvorum.api.v3.service import parse
 from kvorum.base import limits
 from kvorum.errors import CODE_NAMES, ERR_REQUEST_TOO_MANY_REQUESTS, OK, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.calls import Caller, CallRecord, Interceptor
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.server.propose import Done
 from kvorum.state.apply.applier import Result

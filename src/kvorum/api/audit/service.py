@@ -12,8 +12,8 @@ from kvorum.api.audit.search import AuditSearch
 from kvorum.api.gate import OWN_SERVICES
 from kvorum.api.v3.service import Methods
 from kvorum.base import limits
-from kvorum.net.grpc.server import UnaryCall
 from kvorum.net.grpc.small_requests import parse_small
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.audit_pb2 import AuditSearchRequest, AuditSearchResponse
 from kvorum.runtime.system.own_thread import in_own_thread
 

@@ -20,8 +20,9 @@ from kvorum.base.go_json import json_text
 from kvorum.base.golang import MAX_UINT64
 from kvorum.base.pieces import Piece, joined
 from kvorum.base.steps import Steps
+from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import LEASE_NOT_FOUND, NOT_PRIMARY, PROMOTE_PATH, promotion_refusal
-from kvorum.cluster.membership import Cluster, MemberInfo
+from kvorum.cluster.membership import Cluster
 from kvorum.cluster.peer.headers import PROTOBUF_CONTENT
 from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.cluster.remote_lease_renewal import (

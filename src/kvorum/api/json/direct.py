@@ -17,8 +17,10 @@ from kvorum.base.pieces import Piece, joined
 from kvorum.base.urls import format_remote_address
 from kvorum.errors import OK, RESOURCE_EXHAUSTED
 from kvorum.net.grpc.connection import NO_DEADLINE, CallConnection, CallPlan
-from kvorum.net.grpc.messages import check_prefix
-from kvorum.net.grpc.server import GrpcServer, StatusError, StreamCall, UnaryCall
+from kvorum.net.grpc.messages import StatusError, check_prefix
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2 import frames
 from kvorum.net.http2.control_frames import ConnectionControl
 from kvorum.net.http2.header_blocks import ENTRY_OVERHEAD, HeaderDecoder

@@ -22,7 +22,8 @@ from kvorum.api.json.loopback import LoopbackPool, Metadata
 from kvorum.api.json.websocket import WebSocketImport, converse, converse_once, credentials
 from kvorum.api.json.write_steps import write_in_steps
 from kvorum.base.limits import GRPC_OVERHEAD_BYTES
-from kvorum.net.grpc.server import GrpcServer, StatusError
+from kvorum.net.grpc.messages import StatusError
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.proto import rpc_pb2, v3election_pb2, v3lock_pb2

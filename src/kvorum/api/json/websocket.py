@@ -20,7 +20,8 @@ from kvorum.api.json.json_stream import JsonStream, read_requests
 from kvorum.api.json.loopback import Metadata
 from kvorum.api.json.write_steps import write_in_steps
 from kvorum.errors import OK
-from kvorum.net.grpc.server import GrpcServer, StatusError
+from kvorum.net.grpc.messages import StatusError
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.piece_reader import PieceReader

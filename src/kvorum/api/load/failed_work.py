@@ -13,7 +13,8 @@ from kvorum.base.limits import MAX_CONCURRENT_STREAMS
 from kvorum.errors import DATA_LOSS, ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.net.connection_limit import ConnectionLimit
 from kvorum.net.grpc.connection import GrpcCall
-from kvorum.net.grpc.server import GrpcServer, StreamCall
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.tls.identity import CERTIFICATE_NAME
 from kvorum.proto.checkup_pb2 import FailedWork
 from kvorum.runtime.tasks import checkpoint, lanes

@@ -18,7 +18,8 @@ from kvorum.base.limits import LOAD_SECONDS
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.calls import Caller, CallRecord, Interceptor
 from kvorum.net.grpc.connection import GrpcCall
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.metering import LARGE_BYTES
 from kvorum.net.vital import HEALTH_READ, VITAL_METHODS

@@ -18,7 +18,8 @@ from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.errors import EtcdError
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.connection import GrpcCall
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.server.position import MemberPosition
 from kvorum.state.apply.operations import TxnOp

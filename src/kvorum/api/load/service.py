@@ -16,7 +16,8 @@ from kvorum.api.load.table import Counts, LoadTable, RowKey
 from kvorum.api.v3.service import Methods
 from kvorum.base.limits import LOAD_ROWS, LOAD_SECONDS
 from kvorum.net.calls import CallRecord
-from kvorum.net.grpc.server import GrpcServer, StreamCall
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.metering import Meter

@@ -26,7 +26,7 @@ from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import UnaryHandler
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.server.auth import Auth
 from kvorum.server.logins import VitalLogins

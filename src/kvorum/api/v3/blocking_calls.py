@@ -15,7 +15,8 @@ from kvorum.api.v3.concurrency.queues import QueueEntry
 from kvorum.base import limits
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import CallConnection
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.streams import CLOSED
 from kvorum.net.vital import VITAL_METHODS
 from kvorum.runtime.memory import MemoryBudget, long_bytes

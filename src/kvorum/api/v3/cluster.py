@@ -14,10 +14,11 @@ from google.protobuf.message import Message
 from kvorum.api.gate import USER, Gate, token_of
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.service import Methods, Responder, parse
-from kvorum.cluster.membership import Cluster, MemberInfo
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.cluster.membership import Cluster
 from kvorum.cluster.reconfigure import Confirm, Reconfigure
 from kvorum.errors import EtcdError
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.rpc_pb2 import (
     Member,
     MemberAddRequest,

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum import errors
 from kvorum.base import limits
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.runtime.memory import Pool
 from kvorum.runtime.tasks import lanes
 from kvorum.server.propose import Done, ProposeWrite

@@ -6,7 +6,7 @@ from kvorum import errors
 from kvorum.api.v3.service import known_fields, parse
 from kvorum.base import limits
 from kvorum.errors import EtcdError
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from kvorum.state.apply import decode, quick_decode
 from kvorum.state.apply.operations import DeleteOp, KvOp, PutOp, RangeOp, TxnOp

@@ -20,7 +20,7 @@ from kvorum.base.pieces import Piece, PieceWriter
 from kvorum.base.steps import Steps
 from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL, Results
 from kvorum.errors import EtcdError
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.rpc_pb2 import (
     LeaseGrantRequest,
     LeaseLeasesRequest,

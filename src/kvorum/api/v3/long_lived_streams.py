@@ -13,7 +13,8 @@ from typing import Final, Protocol, final
 
 from kvorum.api.gate import DATA_METHODS
 from kvorum.errors import ERR_NO_LEADER, ERR_STOPPED, EtcdError
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.runtime.tasks import lanes
 from kvorum.runtime.timers import Timers
 from kvorum.server.integrity import Integrity

@@ -19,7 +19,8 @@ from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import RESOURCE_EXHAUSTED, UNKNOWN, EtcdError
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.rpc_pb2 import (
     AlarmRequest,
     AlarmType,

@@ -11,8 +11,9 @@ from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, parse
 from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_LARGE
-from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.grpc.small_requests import parse_small
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import inspect_pb2, timing_pb2
 from kvorum.proto.space_pb2 import SizesRequest
 from kvorum.proto.versions_pb2 import LastChangeRequest, LastChangeResponse

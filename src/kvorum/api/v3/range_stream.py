@@ -18,7 +18,7 @@ from kvorum.base import limits
 from kvorum.base.pieces import Keep, PieceWriter
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
-from kvorum.net.grpc.server import StreamCall
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.proto.wire import varint
 from kvorum.runtime import failpoint

@@ -14,7 +14,9 @@ from kvorum.base.pieces import Piece
 from kvorum.errors import EtcdError, KnownError
 from kvorum.net.grpc.call_counters import BIDI_STREAM
 from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
-from kvorum.net.grpc.server import StreamCall, UnaryCall, unreadable_message
+from kvorum.net.grpc.messages import unreadable_message
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.rpc_pb2 import TxnRequest
 from kvorum.runtime.callbacks import settle

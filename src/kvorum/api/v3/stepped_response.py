@@ -6,7 +6,7 @@ from typing import Final, final
 from kvorum.base.pieces import Piece
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.server.reads.long_reads import LongReads
 from kvorum.server.reads.spool import NoRoomYetError
 from kvorum.state.apply.range import StoreReplacedError

@@ -14,8 +14,7 @@ from typing import Final, NamedTuple, TypeAlias, final
 
 from kvorum.archive.state_hash import USERS, V2_KEYS
 from kvorum.base import limits
-from kvorum.cluster.conf_changes import read_response
-from kvorum.cluster.membership import MemberInfo
+from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.errors import EtcdError
 from kvorum.member.scrub.digests import NO_KEYS, PATH, Digest, Digests, NoDigestError, parse_digest
 from kvorum.runtime.timers import pause

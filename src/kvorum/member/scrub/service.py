@@ -10,7 +10,7 @@ from kvorum.member.scrub.scrubber import Scrubber
 from kvorum.member.services import Services
 from kvorum.member.serving.v3_api import V3Api
 from kvorum.member.start.bootstrap import MemberParts
-from kvorum.net.grpc.server import StreamCall
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto.scrub_pb2 import ScrubResponse
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger

@@ -17,7 +17,7 @@ from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.settings import Config
 from kvorum.member.integrity.report import RepairReporter, encodable, problem_messages
 from kvorum.net.calls import Caller
-from kvorum.net.grpc.server import StreamCall
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.tls.expiry.monitor import ExpiryMonitor
 from kvorum.net.tls.info import TlsInfo
 from kvorum.proto import checkup_pb2 as pb

@@ -18,7 +18,8 @@ from google.protobuf.message import DecodeError
 
 from kvorum.base.limits import BUDGET_PER_COMMIT, MAX_COMMIT_BYTES, RAFT_MAX_INFLIGHT_BYTES, WAL_SEGMENT_BYTES
 from kvorum.cluster import request_ids
-from kvorum.cluster.membership import Cluster, MemberInfo
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.cluster.membership import Cluster
 from kvorum.cluster.peer.gate import PeerGate
 from kvorum.config.settings import Config
 from kvorum.member.migrate.member_folders import MemberFolders

@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Final, final
 
 from kvorum.base.procedures import replace_member
-from kvorum.cluster.conf_changes import BadContextError, decode_steps
-from kvorum.cluster.membership import Cluster, MemberInfo
+from kvorum.cluster.conf_changes import BadContextError, MemberInfo, decode_steps
+from kvorum.cluster.membership import Cluster
 from kvorum.config.settings import Config
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.rawnode import RawNode

@@ -9,8 +9,10 @@ import asyncio
 from typing import Final, final
 
 from kvorum.errors import INTERNAL, NOT_FOUND, EtcdError
-from kvorum.net.grpc.server import GrpcServer, StreamCall, UnaryCall
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.grpc.small_requests import parse_small
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import grpc_health_v1_pb2 as pb
 
 SERVING: Final = 1

@@ -14,8 +14,9 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto
 
 from kvorum.base.limits import SHORT_REQUEST_BYTES
 from kvorum.errors import INVALID_ARGUMENT, NOT_FOUND, RESOURCE_EXHAUSTED, EtcdError
-from kvorum.net.grpc.server import GrpcServer, StreamCall
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.grpc.small_requests import parse_small
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import grpc_health_v1_pb2 as _health
 from kvorum.proto import grpc_reflection_v1_pb2 as pb
 from kvorum.proto import grpc_reflection_v1alpha_pb2 as _alpha

@@ -10,22 +10,14 @@ from collections.abc import Callable
 from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
-from kvorum.net.grpc.call_counters import BIDI_STREAM, UNARY, MethodCounters, RpcCounters
+from kvorum.net.grpc.call_counters import BIDI_STREAM, UNARY, RpcCounters
 from kvorum.net.grpc.connection import CallConnection, StreamHandler, UnaryHandler
-from kvorum.net.grpc.messages import StatusError, unreadable_message
 from kvorum.net.grpc.methods import GrpcOptions, MethodTable
 from kvorum.net.grpc.protocol import GrpcProtocol
 from kvorum.net.grpc.read_ahead import ReadAhead
-from kvorum.net.grpc.stream_call import StreamCall
-from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.grpc.windows import RequestWindows
 from kvorum.net.sockets import wait_or_abort
 from kvorum.runtime.memory import MemoryBudget
-
-__all__ = [
-    "GrpcOptions", "GrpcProtocol", "GrpcServer", "MethodCounters", "RpcCounters", "StatusError",
-    "StreamCall", "UnaryCall", "unreadable_message",
-]  # fmt: skip
 
 _SEARCH_PAUSE_SECONDS: Final = 1.0
 

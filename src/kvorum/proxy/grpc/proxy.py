@@ -18,7 +18,8 @@ from kvorum.config.flags import Value
 from kvorum.errors import CODE_NAMES, EtcdError
 from kvorum.net.calls import CallRecord, Interceptor, Interceptors
 from kvorum.net.grpc.connection import GrpcCall
-from kvorum.net.grpc.server import GrpcOptions, GrpcServer
+from kvorum.net.grpc.methods import GrpcOptions
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener

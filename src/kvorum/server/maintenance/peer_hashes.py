@@ -11,9 +11,8 @@ from typing import Final, Protocol, final
 
 from kvorum.base import limits
 from kvorum.base.go_json import json_text
-from kvorum.cluster.conf_changes import read_response
+from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.forward import PeerHttpClient, PeerResponse
-from kvorum.cluster.membership import MemberInfo
 from kvorum.runtime.timers import Timers, pause
 from kvorum.telemetry.logging import Logger, hex_id
 

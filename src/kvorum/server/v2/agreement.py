@@ -30,7 +30,7 @@ from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.steps import Steps
-from kvorum.cluster.membership import MemberInfo
+from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.errors import ERR_STOPPED, UNAVAILABLE, EtcdError
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response

@@ -26,8 +26,9 @@ from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.steps import Steps
+from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import PeerResponse
-from kvorum.cluster.membership import Cluster, MemberInfo
+from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response

@@ -24,7 +24,7 @@ from typing import Final
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.cluster import request_ids
-from kvorum.cluster.membership import MemberInfo
+from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.v2 import V2Members
 from kvorum.member.migrate.export_etcd_member import write_etcd_files
 from kvorum.member.migrate.force_new_cluster import keep_vote

@@ -24,7 +24,8 @@ from kvorum.api.v3.service import Methods, Responder, only_request, parse, parse
 from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError, known_error
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
 from kvorum.proto.v3election_pb2 import (
     CampaignRequest,

@@ -19,7 +19,8 @@ from kvorum.api.v3 import kv_checks
 from kvorum.base.key_range import prefix_end
 from kvorum.base.pieces import joined
 from kvorum.base.steps import Steps
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.rpc_pb2 import (
     Compare,
     DeleteRangeRequest,

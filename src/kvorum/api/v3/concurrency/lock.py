@@ -21,7 +21,7 @@ from kvorum.api.v3.concurrency.local_client import created_at, get, put
 from kvorum.api.v3.concurrency.queues import QueueEntry, Queues, queue_key
 from kvorum.api.v3.service import Methods, Responder, Writes, parse
 from kvorum.errors import EtcdError, known_error
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, TxnRequest
 from kvorum.proto.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest
 from kvorum.state import request_numbers

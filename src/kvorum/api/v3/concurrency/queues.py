@@ -29,7 +29,7 @@ from typing import Final, final
 from kvorum import errors
 from kvorum.api.v3.concurrency.local_client import CreatedKey, LocalClient, created_at, put_at
 from kvorum.base import limits
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import PutRequest, RequestOp, TxnRequest
 from kvorum.state.apply.applier import Result

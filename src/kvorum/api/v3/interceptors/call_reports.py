@@ -18,7 +18,7 @@ from kvorum.base.duration import SECOND, Duration
 from kvorum.errors import CODE_NAMES, OK
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.call_counters import RpcCounters
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, TxnRequest
 from kvorum.server.observe.durations import ApplyTimes, Durations, log_slow_apply
 from kvorum.server.observe.request_text import text_of

@@ -6,7 +6,7 @@ from typing import ClassVar, Final, final
 from kvorum.api.v3.kv_requests import RANGE, TXN
 from kvorum.errors import OK, OUT_OF_RANGE, PERMISSION_DENIED
 from kvorum.net.calls import CallRecord, Interceptor
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.server.observe.durations import RangeTimes
 from kvorum.state.apply.operations import RangeOp, TxnOp
 

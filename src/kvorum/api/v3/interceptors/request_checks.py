@@ -32,7 +32,8 @@ from kvorum.cluster.membership import Cluster
 from kvorum.errors import ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER, EtcdError
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.connection import CallPlan
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.server.position import MemberPosition
 

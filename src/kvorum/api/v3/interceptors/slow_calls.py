@@ -24,7 +24,7 @@ from kvorum.base.golang import quote
 from kvorum.base.utc import time_text
 from kvorum.errors import CODE_NAMES, OK
 from kvorum.net.calls import CallRecord, Interceptor
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.metering import Meter
 from kvorum.proto.timing_pb2 import SlowCall, SlowResponse

@@ -29,7 +29,7 @@ from kvorum.errors import (
 )
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.connection import GrpcCall
-from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.state.apply.operations import DeleteOp, KvOp, PutOp, RangeOp, TxnOp
