@@ -352,7 +352,7 @@ class MemberConnection(asyncio.Protocol):
             await create(lambda: self, sock=connected, ssl=context, server_hostname=name)
 
     async def _open_unix_socket(self) -> socket.socket:
-        created = socket.socket(socket.AF_UNIX)
+        created = socket.socket(socket.AddressFamily["AF_UNIX"])  # Windows lacks the attribute
         try:
             self._own(created)
             created.setblocking(False)
