@@ -102,10 +102,8 @@ class RunningMember:
         self._scrubber: Scrubber
         self._probes: HealthHandlers
         versions.check_not_older(parts.cluster.version)
-        self._background: Final = ThreadPoolExecutor(1, "kvorum-background")
-        self._takes_jobs = True
+        self._background: ThreadPoolExecutor | None = _background_thread()
         add("background thread", stop=self._finish_jobs)
-        self._background.submit(bool)  # starts the thread, which the system may refuse later
         self._syncs = SlowSyncs(parts.disk_metrics.fsync_seconds.observe, loop.time, waited_for_cpu)
         self._writer = WalWriter(parts.wal, loop, observe_write=parts.disk_metrics.write_seconds.observe)
         self.deleted_files: DeletedFiles = DeletedFiles(directory, config, parts, self._writer, opening.fail)
@@ -185,12 +183,13 @@ class RunningMember:
             else:
                 loop.call_soon_threadsafe(done)
 
-        if self._takes_jobs:  # the ``done`` of the last job may ask for another one
+        if self._background is not None:  # after the stop, the last job's ``done`` may ask for another one
             self._background.submit(run)
 
     def _finish_jobs(self) -> None:
-        self._takes_jobs = False
-        self._background.shutdown()
+        if self._background is not None:
+            self._background.shutdown()
+        self._background = None
 
     def _add_services(self, catch_up_check: CatchUpCheck, opening: Opening, stop_clients: Step) -> None:
         """Add the services that use the node. They stop from the last to the first, before the node."""
@@ -489,6 +488,12 @@ class RunningMember:
         if self.node.auth.store.enabled and common_name(request):
             return error_response(400, _CERTIFICATE_IGNORED)
         return None
+
+
+def _background_thread() -> ThreadPoolExecutor:
+    pool = ThreadPoolExecutor(1, "kvorum-background")
+    pool.submit(bool)  # starts the thread now, because the system may have none left later
+    return pool
 
 
 def _node_options(config: Config, starting: StartingMember) -> NodeOptions:
