@@ -10,7 +10,8 @@ from kvorum.telemetry.problem_kinds import KINDS
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference" / "problems.md"
 BEGIN, END = "<!-- problems: made by scripts/pages/problems_doc.py -->\n", "<!-- end of problems -->\n"
-PROCEDURE = re.compile(r"Procedure ([a-z-]+)")
+PROCEDURE = re.compile(r"Procedure ([a-z-]+).*?(?:are lost|as its data directory)\.")
+"""The whole text of a procedure, for which the page has a link."""
 FLAG = re.compile(r"(`[^`]*`)|--[\w-]+")
 
 DETAILS = {
@@ -41,10 +42,9 @@ DETAILS = {
 def _row(name: str) -> str:
     kind = KINDS[name]
     label = f"**`{name}`**" if kind.is_urgent else f"`{name}`"
-    summary = FLAG.sub(lambda found: found[1] or f"`{found[0]}`", kind.summary)
-    links = [f"[{one}](../operating/procedures.md#{one})" for one in PROCEDURE.findall(kind.advice)]
-    procedures = f" See {' or '.join(links)}." if links else ""
-    return f"| {label} | {summary}{DETAILS.get(name, '')}.{procedures} |\n"
+    linked = PROCEDURE.sub(r"See [\1](../operating/procedures.md#\1).", kind.advice)
+    summary, advice = (FLAG.sub(lambda m: m[1] or f"`{m[0]}`", text) for text in (kind.summary, linked))
+    return f"| {label} | {summary}{DETAILS.get(name, '')}. | {advice} |\n"
 
 
 def fresh_page() -> str:
@@ -52,7 +52,7 @@ def fresh_page() -> str:
     before, _, rest = PAGE.read_text().partition(BEGIN)
     _, _, after = rest.partition(END)
     rows = "".join(map(_row, sorted(KINDS)))
-    return f"{before}{BEGIN}\n| kind | meaning |\n|---|---|\n{rows}\n{END}{after}"
+    return f"{before}{BEGIN}\n| kind | meaning | remedy |\n|---|---|---|\n{rows}\n{END}{after}"
 
 
 if __name__ == "__main__":

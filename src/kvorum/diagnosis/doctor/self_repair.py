@@ -49,7 +49,9 @@ def repair_findings(facts: Facts) -> Iterator[Trouble]:
             name, evidence = status.name, "The flag is meant for one start."
             advice = "Remove it from the member's settings. The member need not be restarted for that."
             yield Trouble("warning", "flags", name, f"{name} has --force-new-cluster", evidence, advice)
-    yield from _different_flags(statuses)
+    # During an upgrade, the same flags may imply other settings. That has a finding of its own.
+    if len({one.release.version for one in facts.members} - {""}) <= 1:
+        yield from _different_flags(statuses)
 
 
 def _conclusions(facts: Facts) -> Iterable[Trouble]:

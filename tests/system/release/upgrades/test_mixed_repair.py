@@ -2,11 +2,14 @@
 
 import pytest
 
+from tests.diagnosis.advice import at
+from tests.diagnosis.conftest import doctor as doctor
 from tests.support import process
 from tests.support.clients.load import Load
 from tests.support.cluster import forming
 from tests.system.release.upgrades.old_releases import LAST_RELEASE, release
-from tests.system.repair.support import REPAIR, flip, read, wait_replaced, wait_voters, wipe
+from tests.system.repair.support import ONLY_REPAIR, REPAIR, flip, read, wait_replaced, wait_voters, wipe
+from tests.tools.ctl.conftest import kvorumctl as kvorumctl
 
 pytestmark = pytest.mark.long
 
@@ -38,3 +41,17 @@ def test_each_release_repairs_the_other_and_a_change_of_release_keeps_all_ids(tm
                         ids = after
         load.check()
         assert wait_voters(cluster, member, 3) == ids
+
+
+@pytest.mark.slow
+def test_doctor_finds_no_other_flags_during_an_upgrade(tmp_path, doctor):
+    """In 0.3.0, --auto-repair implies --auto-join. Adding that to the others would lift their safeguards."""
+    with forming(tmp_path, [release(LAST_RELEASE)] * 3, ONLY_REPAIR) as cluster:
+        member = cluster.members[0]
+        wait_voters(cluster, member, 3)
+        member.stop()
+        member.program = process.kvorum()
+        wait_voters(cluster, member.start(), 3)
+        checks = {one["check"] for one in doctor(at(member))["findings"]}
+        assert "upgrade" in checks
+        assert "flags" not in checks
