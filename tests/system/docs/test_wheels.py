@@ -121,8 +121,8 @@ def test_an_installation_does_not_break_the_client_etcd3(tmp_path: Path) -> None
 
 
 def test_the_reference_has_the_docstrings() -> None:
-    run("make", "reference")
-    pages = "".join(path.read_text() for path in (ROOT / "dist" / "reference").rglob("*.html"))
+    run("make", "docs")
+    pages = "".join(path.read_text() for path in (ROOT / "dist" / "site").rglob("*.html"))
     assert "A lock that one client at a time can hold" in pages
     assert "An etcd cluster on this machine" in pages
     assert all(
