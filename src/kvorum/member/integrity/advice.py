@@ -228,6 +228,20 @@ def witnesses_missing(member_id: int, reasons: Sequence[str]) -> Explanation:
     return Explanation(cause, (remedy(RemedyKind.START, "the other members"),))
 
 
+def witness_emptied(
+    member_id: int, witness: PeerStatus, evidence: Evidence, silent: Mapping[tuple[str, ...], str]
+) -> Explanation:
+    """Explain that an empty member may have formed a quorum with another one that has lost its files."""
+    cause = (
+        f"{witness.name} is empty too, so it cannot confirm that the ID {hex_id(member_id)} has never served"
+    )
+    why = _without_its_files(cause, evidence, silent)
+    if not any(peer.is_restored for peer in evidence.peers):
+        return why
+    finish = remedy(RemedyKind.FINISH)
+    return why._replace(remedies=(finish, *(one for one in why.remedies if one != finish)))
+
+
 def not_listed(
     own: PeerStatus, with_data: Sequence[PeerStatus], silent: Mapping[tuple[str, ...], str]
 ) -> Explanation:

@@ -6,6 +6,7 @@ them apart, so an empty member takes an ID only if:
 
 1. no member that has responded has seen that ID serve; and
 2. a majority of the other voters responds with data, or each of them has responded once to this process.
+   An empty one does not count if it has served or belongs to a restore, because it may have been the witness.
 
 A member serves only after a quorum has committed its client URLs, and every such quorum overlaps with a
 majority of the other voters. ``--bootstrap-with-majority`` makes do with a majority of any responses.
@@ -51,7 +52,7 @@ def decide(seen: Observation, evidence: Evidence) -> Decision:
             several = several._replace(remedies=(*several.remedies, restart))
         return _wait(several)
     if announced := _unused_id(seen, cluster):
-        return _take(seen, announced, responses)
+        return _take(seen, evidence, announced, responses)
     return _refuse(seen, evidence, cluster)
 
 
@@ -165,10 +166,13 @@ def _unused_id(seen: Observation, cluster: Sequence[PeerStatus]) -> TakeId | Non
     return None
 
 
-def _take(seen: Observation, announced: TakeId, responses: Sequence[PeerStatus]) -> Decision:
+def _take(
+    seen: Observation, evidence: Evidence, announced: TakeId, responses: Sequence[PeerStatus]
+) -> Decision:
     source, own_id = announced.cluster, announced.member.id
     voters = [entry for entry in source.members if entry.id != own_id and not entry.is_learner]
-    missing, with_data = [], 0
+    cluster = [peer for peer in responses if peer.has_cluster_of(source)]
+    missing, emptied, with_data = [], [], 0
     for entry in voters:
         peer = _at(entry.peer_urls, responses)
         if peer is None:
@@ -178,9 +182,13 @@ def _take(seen: Observation, announced: TakeId, responses: Sequence[PeerStatus])
             with_data += peer.could_vote and bool(peer.last_index or peer.state == FOREIGN)
         elif peer.files is not FileState.BLANK:
             missing.append(_unusable(peer))
-    has_majority = with_data >= majority(len(voters))
-    if has_majority or _are_enough(seen, responded=len(voters) - len(missing), listed=len(voters)):
+        elif source.is_restored or _has_served(entry.id, cluster):
+            emptied.append(peer)
+    responded = len(voters) - len(missing) - len(emptied)
+    if with_data >= majority(len(voters)) or _are_enough(seen, responded=responded, listed=len(voters)):
         return become(DataState.EMPTY, announced)
+    if not missing:
+        return _wait(advice.witness_emptied(own_id, emptied[0], evidence, seen.silent))
     return _wait(advice.witnesses_missing(own_id, missing))
 
 
