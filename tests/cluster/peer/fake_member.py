@@ -17,6 +17,7 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener
 from kvorum.raft.types import Message, Snapshot
 from kvorum.telemetry.logging import DEBUG, Logger
+from tests.net.http1.serving import server_tls
 
 WAIT_SECONDS: Final = 20.0
 CLUSTER: Final = 0xCDF818194E3A8C32
@@ -104,7 +105,7 @@ class FakeMember:
         self.log: Final = Logger([self.lines], level=DEBUG, sample=False)
         self.http: Final = HttpServer(self.log)
         self._listener: Final = Listener(
-            self.log, http1=self.http, http2=GrpcServer(GrpcOptions()), tls=serving
+            self.log, http1=self.http, http2=GrpcServer(GrpcOptions()), tls=serving and server_tls(serving)
         )
         self.url: Final[Url] = self._listener.bind([parse_url(url)])[0]
         identity = MemberIdentity(member_id, cluster_id, (self.url,))

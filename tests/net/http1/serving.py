@@ -27,6 +27,11 @@ WAIT_SECONDS: Final = 20.0
 HOST: Final = b"Host: x\r\n"
 
 
+def server_tls(context):
+    """Return what a listener needs for a fixed context, without files."""
+    return ServerTls(TlsInfo(), FileSource((), lambda: context, lambda error: None), check_addresses=False)
+
+
 @final
 class Lines:
     """A log output that keeps its lines."""
@@ -140,8 +145,7 @@ def serving(
         grpc_server = grpc or GrpcServer()
         options = dict(listener_options or {})
         if isinstance(context := options.get("tls"), ssl.SSLContext):
-            source = FileSource((), lambda: context, lambda error: None)
-            options["tls"] = ServerTls(TlsInfo(), source, check_addresses=False)
+            options["tls"] = server_tls(context)
         listener = Listener(logger, http1=http, http2=grpc_server, **options)
 
         def start() -> list[Url]:

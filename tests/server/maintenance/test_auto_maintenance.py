@@ -27,7 +27,7 @@ QUOTA = 1_000_000
 
 
 def maintenance(member: SimulatedMember) -> AutomaticMaintenance:
-    return member.require().peers.maintenance
+    return member.require().peers.services.maintenance
 
 
 async def until(holds: Callable[[], object], seconds: float) -> None:
