@@ -84,6 +84,13 @@ def test_default_members_survive_two_accidents(kinds: tuple[str, ...]) -> None:
     searched(SearchBound(2, with_groups=True, with_idle=False, with_defaults=True, kinds=kinds))
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("with_defaults", [False, True])
+def test_two_restored_members_that_lose_their_volumes_do_not_join_the_third(with_defaults: bool) -> None:
+    kinds = "restore: begins, with a new token", "unmount: host 1 and host 2 booted"
+    searched(SearchBound(2, with_groups=True, with_idle=False, with_defaults=with_defaults, kinds=kinds))
+
+
 def test_a_default_member_that_is_emptied_is_replaced_as_it_advises() -> None:
     searched(SearchBound(1, with_defaults=True, kinds=("wipe: host 1",)))
 

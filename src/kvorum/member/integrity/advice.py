@@ -238,8 +238,9 @@ def witness_emptied(
     why = _without_its_files(cause, evidence, silent)
     if not any(peer.is_restored for peer in evidence.peers):
         return why
-    finish = remedy(RemedyKind.FINISH)
-    return why._replace(remedies=(finish, *(one for one in why.remedies if one != finish)))
+    name = evidence.own.name
+    text = f"If you are restoring a backup, stop {name}, restore it there too, and start {name} again."
+    return why._replace(remedies=(Remedy(RemedyKind.OWN_FILES, (name,), text), *why.remedies))
 
 
 def not_listed(
