@@ -89,7 +89,7 @@ LONG_NUMBER: Final = b"%de-1075" % (3 * 5**1075)
             b"PUT /v2/keys/a",
             b"Content-Type: a/b" + b";a=b" * 15_000 + b"\r\n",
             b"",
-            b"invalid media parameter",
+            b'"action":"set"',
         ),
         (b"GET /health?" + b"%&" * 60_000, b"", b"", b'"health":"true"'),
     ],

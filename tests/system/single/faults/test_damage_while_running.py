@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -64,9 +65,12 @@ def test_a_defragmentation_reports_a_damaged_page(kvorum: Member, connect) -> No
 def test_a_backup_reports_a_bad_page_and_the_member_continues(kvorum: Member, connect, tmp_path) -> None:
     client = connect(kvorum)
     database = fill(kvorum, client)
+    client.put(b"later", b"")  # the member itself reads the newest change, to record its time
+    client.compact(3, physical=True)
     with database.open("r+b") as file:  # a node has the size of its value, its flags, and the key's size
-        file.seek(file.read().index(b"\1\0\x0c\0" + revision(2, 0)) - 4)
-        file.write((1 << 28).to_bytes(4, "little"))  # LMDB would read beyond the end of the file
+        for node in re.finditer(re.escape(b"\1\0\x0c\0" + revision(2, 0)), file.read()):  # also in old pages
+            file.seek(node.start() - 4)
+            file.write((1 << 28).to_bytes(4, "little"))  # LMDB would read beyond the end of the file
     assert Etcdctl(kvorum.endpoint).run("snapshot", "save", str(tmp_path / "b"), check=False).status != 0
     kvorum.wait_log(f"the database {database} is damaged")
     assert client.status().version
