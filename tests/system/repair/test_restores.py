@@ -4,8 +4,12 @@ import fcntl
 import json
 import os
 import shutil
+import subprocess
+import sys
 from contextlib import ExitStack, suppress
+from functools import partial
 from json import JSONDecodeError
+from pathlib import Path
 from urllib.error import HTTPError
 
 import pytest
@@ -15,6 +19,8 @@ from kvorum.member.migrate.new_cluster import BUMP
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from kvorum.storage.snapshot.v2_buckets import read_v2
 from tests.archive.support import wait_archived
+from tests.diagnosis.advice import at, wait_finding
+from tests.diagnosis.conftest import doctor as doctor
 from tests.support import process
 from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl
@@ -97,6 +103,26 @@ def test_a_second_restore_of_the_archive_needs_a_larger_bump(saved, tmp_path, kv
     for flags in ((), flags_of(member)[1:], LIKE_KVORUM):
         assert f"give --bump-revision={2 * BUMP} " in kvorumutl(*again, *flags).stderr
     assert kvorumutl(*again, f"--bump-revision={2 * BUMP}").status == 0
+
+
+@pytest.mark.parametrize("flags", [(), pytest.param(("--auto-repair",), marks=slow)])
+def test_empty_members_do_not_join_one_restored_member(saved, tmp_path, doctor, flags):
+    """They may have been restored too, and have served without it."""
+    restore = Path(sys.executable).with_name("kvorumutl"), "snapshot", "restore", saved / "plain"
+    with not_started(tmp_path, *[process.kvorum()] * 3) as (first, second, third):
+        subprocess.run([*restore, *flags_of(first)], check=True, capture_output=True)
+        for member in (first, second, third):
+            member.flags += flags
+            member.start(wait=False)
+        advice = f"has not been restored on {second.name}, {third.name} yet"
+        second.wait_log(advice)
+        wait_finding(partial(doctor, at(first)), "quorum", advice)
+        second.stop()
+        subprocess.run([*restore, *flags_of(second)], check=True, capture_output=True)
+        second.start()
+        third.wait_ready()
+        with Client(third.endpoint) as client:
+            assert client.get(b"key") == b"value"
 
 
 def test_a_late_host_is_restored_while_the_others_serve(saved, tmp_path, kvorumutl):

@@ -106,7 +106,11 @@ def _lost(
     signs = dict.fromkeys(at.sign for at in missing.values() if not moved or at.sign is Sign.REFUSED)
     places = {sign: ", ".join(at for at in missing if missing[at].sign is sign) for sign in signs}
     words = [*(one.headline for one in said), *(sign.words.format(places[sign]) for sign in signs)]
-    steps = [*dict.fromkeys(one.advice for one in moved), *[f"For {', '.join(down)}: {START}"] * bool(down)]
+    unrestored = [one for status in seen for one in concluded(status, "unrestored")][:1]
+    steps = [
+        *dict.fromkeys(one.advice for one in (*unrestored, *moved)),
+        *[f"For {', '.join(down)}: {START}"] * bool(down),
+    ]
     steps += [_OTHERS] * (len(said) > len(moved) > 0 and not down)
     steps += [f"For {places[sign]}: {sign.advice}" for sign in signs if sign.shows_process]
     summary, cause = ": ".join(filter(None, (found.summary, "; ".join(words)))), "moved" * bool(moved)

@@ -87,6 +87,10 @@ class RemedyKind(Enum):
         " 'Disaster recovery' describes, for the procedure force-new-cluster."
     )
     REPAIR = f"Keep all data directories. Follow the procedure repair-files, or this one. {restore_backup()}"
+    RESTORE = (
+        "The cluster has had no leader since its restore. If the backup has not been restored on {} yet, stop"
+        " the member there, restore the same backup, and start it again."
+    )
     FINISH = (
         "No data is discarded. If you are restoring a backup or mounting volumes, continue with the remaining"
         " members. If an address now belongs to an unrelated cluster, remove it from --initial-cluster."
@@ -173,6 +177,9 @@ SET_ASIDE_ONLY: Final = Explanation(
 )
 
 
+_HARMLESS: Final = RemedyKind.RESTORE, RemedyKind.START, RemedyKind.FINISH
+
+
 def remedy(kind: RemedyKind, *names: str) -> Remedy:
     """Return a remedy with its usual text."""
     return Remedy(kind, names, kind.value.format(", ".join(names)))
@@ -235,12 +242,7 @@ def witness_emptied(
     cause = (
         f"{witness.name} is empty too, so it cannot confirm that the ID {hex_id(member_id)} has never served"
     )
-    why = _without_its_files(cause, evidence, silent)
-    if not any(peer.is_restored for peer in evidence.peers):
-        return why
-    name = evidence.own.name
-    text = f"If you are restoring a backup, stop {name}, restore it there too, and start {name} again."
-    return why._replace(remedies=(Remedy(RemedyKind.OWN_FILES, (name,), text), *why.remedies))
+    return _without_its_files(cause, evidence, silent)
 
 
 def not_listed(
@@ -317,7 +319,7 @@ def _without_its_files(cause: str, evidence: Evidence, silent: Mapping[tuple[str
     if evidence.quorum or _are_all_etcd(evidence):
         return Explanation(cause, (files, replace))
     why = explain(evidence, silent)
-    harmless = [one for one in why.remedies if one.kind in (RemedyKind.START, RemedyKind.FINISH)]
+    harmless = [one for one in why.remedies if one.kind in _HARMLESS]
     rest = [one for one in why.remedies if one not in harmless]
     # Beside another history, its files may have writes that the others lack.
     ordinary = [] if evidence.other_history else [replace]
@@ -535,6 +537,8 @@ def _without_quorum(members: Sequence[PeerStatus], silent: Mapping[tuple[str, ..
     facts, remedies = ["the cluster has no quorum", silence(silent)], []
     if absent or (silent and not newest.members):
         names = sorted(one.name or hex_id(one.id) for one in absent)
+        if names and newest.is_restored and newest.last_term == FIRST_TERM:
+            remedies.append(remedy(RemedyKind.RESTORE, *names))
         remedies.append(remedy(RemedyKind.START, *names or ["the other members"]))
     copies = [one for one in copies if one.is_at_listed_address]  # elsewhere, it may be an old clone
     if copies and majority_among([*copies, *(one for one in members if one.can_vote)]):

@@ -94,6 +94,8 @@ def _from_wait(own: PeerStatus, why: Explanation) -> Iterator[Conclusion]:
         if one.kind is RemedyKind.NEWER_FILES:
             headline = f"{', '.join(one.names)} had newer files, under a later ID"
             yield Conclusion("no-force", name, headline, one.text)
+        elif one.kind is RemedyKind.RESTORE:
+            yield Conclusion("unrestored", name, "The restore may be unfinished", one.text)
         elif one.kind is RemedyKind.FOUND and why.remedies == (one,):  # an empty founder cannot know that
             yield Conclusion("no-force", name, "The members that respond have never had a leader", one.text)
 

@@ -183,7 +183,10 @@ def _take(
         elif peer.files is not FileState.BLANK:
             missing.append(_unusable(peer))
         elif source.is_restored or _has_served(entry.id, cluster):
-            emptied.append(peer)
+            if peer in (*seen.peers, *seen.callers):
+                emptied.append(peer)
+            else:  # it may have got its data since that response
+                missing.append(_silence(seen, entry.peer_urls))
     responded = len(voters) - len(missing) - len(emptied)
     if with_data >= majority(len(voters)) or _are_enough(seen, responded=responded, listed=len(voters)):
         return become(DataState.EMPTY, announced)
