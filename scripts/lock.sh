@@ -5,12 +5,13 @@ cd "$(dirname "$0")/.."
 tools=$(mktemp -d)
 trap 'rm -rf "$tools"' EXIT
 "${PYTHON:-python3}" -m venv "$tools"
-"$tools/bin/python" -m pip install -q pip-tools
+"$tools/bin/python" -m pip install -q uv
+oldest=$(sed -nE 's/^requires-python = ">=(.*)"/\1/p' pyproject.toml)
 
-# Write requirements/NAME.lock. Usage: lock NAME ARGUMENTS...
+# Write requirements/NAME.lock. It fits every supported Python, whichever one runs this. Usage: lock NAME ARGUMENTS...
 lock() {
-  "$tools/bin/pip-compile" -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url \
-    --no-emit-trusted-host --strip-extras -o "requirements/$1.lock" "${@:2}"
+  "$tools/bin/uv" pip compile -q --upgrade --generate-hashes --universal --python-version "$oldest" \
+    --custom-compile-command 'make lock' -o "requirements/$1.lock" "${@:2}"
 }
 
 # Lock packages that only one target needs, in versions that fit the development tools. Usage: beside NAME PACKAGES...
@@ -18,8 +19,8 @@ beside() {
   printf '%s\n' "${@:2}" | lock "$1" -c requirements/dev.lock -
 }
 
-lock run --extra full --extra build --extra s3 --extra age pyproject.toml
-lock dev --extra full --extra build --extra dev --extra tracing --extra s3 --extra age pyproject.toml
+lock run --extra build --extra s3 --extra age pyproject.toml
+lock dev --extra build --extra dev --extra tracing --extra s3 --extra age pyproject.toml
 beside compile 'mypy[mypyc]' types-protobuf
 beside docs sphinx myst-parser furo
 beside wheels auditwheel patchelf

@@ -378,8 +378,8 @@ def test_keys_are_left_out_by_their_revisions(client: Client) -> None:
 def test_the_state_of_authentication_and_a_downgrade() -> None:
     with embed.Member() as etcd, etcd.client() as client:
         wait_until(lambda: b"3.7.0" in urlopen(f"{etcd.endpoint}/version").read())
-        for version, is_enabled in (("3.6", True), (None, False)):
-            client.maintenance.downgrade(version)
+        for target, is_enabled in (("3.6", True), (None, False)):
+            client.maintenance.downgrade(target)
             status = client.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse)
             assert status.downgradeInfo.enabled == is_enabled
         assert not client.users.is_auth_enabled()

@@ -131,7 +131,7 @@ class RpcError(Exception):
 
 def rpc_error(number: int, details: str, also: type[Etcd3Exception] | None = None) -> RpcError:
     """Return the error for a status. An ``except`` clause for the class ``also`` catches it, too."""
-    others = tuple(kind for kind in (also, _grpc_error()) if kind is not None)
+    others: tuple[type, ...] = tuple(kind for kind in (also, _grpc_error()) if kind is not None)
     return _class_with(others)(number, details)
 
 
@@ -146,5 +146,5 @@ def _grpc_error() -> type[Exception] | None:
 
 
 @cache
-def _class_with(bases: tuple[type[Exception], ...]) -> type[RpcError]:
+def _class_with(bases: tuple[type, ...]) -> type[RpcError]:
     return type("RpcError", (RpcError, *bases), {"__module__": __name__}) if bases else RpcError

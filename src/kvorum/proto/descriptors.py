@@ -3,7 +3,7 @@
 Kvorum works with the version that the application beside it needs, so no other module uses these names.
 """
 
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from google.protobuf import message_factory
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
@@ -21,9 +21,6 @@ def is_repeated(field: Any) -> bool:
 
 def message_class(kind: Descriptor) -> type[Message]:
     """Return the class of the messages that a descriptor describes."""
-    found: type[Message]
     if hasattr(_factory, "GetMessageClass"):  # since 4.22
-        found = _factory.GetMessageClass(kind)
-    else:
-        found = _factory.MessageFactory(kind.file.pool).GetPrototype(kind)
-    return found
+        return cast("type[Message]", _factory.GetMessageClass(kind))
+    return cast("type[Message]", _factory.MessageFactory(kind.file.pool).GetPrototype(kind))

@@ -119,8 +119,8 @@ def test_a_round_trip_keeps_everything(tmp_path: Path, seed: int) -> None:
     assert not check_database(str(second)).problems
     with opened(first) as before, opened(second) as after:
         assert after.hash_kv() == before.hash_kv()
-        for revision in range(before.compact_revision + 1, before.revision, 37):
-            assert after.hash_kv(revision) == before.hash_kv(revision)
+        for past in range(before.compact_revision + 1, before.revision, 37):
+            assert after.hash_kv(past) == before.hash_kv(past)
         assert (after.revision, after.compact_revision) == (before.revision, before.compact_revision)
         assert after.compactions.finished_revision == before.compactions.finished_revision
         assert (after.applied.index, after.applied.term) == (409, 3)

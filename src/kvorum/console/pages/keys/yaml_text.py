@@ -111,6 +111,7 @@ def _indented(text: str) -> Iterator[str]:
     """Yield the tokens of valid YAML, and new gaps between them."""
     blocks: list[int] = []  # the former column of each open block
     flows = end = 0
+    token: Any  # the scanner sets both marks, which the type stubs declare as optional
     for token in yaml.scan(text, _LOADER):
         start, column = token.start_mark.index, token.start_mark.column
         if isinstance(token, yaml.BlockMappingStartToken | yaml.BlockSequenceStartToken):
