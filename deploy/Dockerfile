@@ -1,7 +1,7 @@
 # An image with the compiled kvorum, kvorumctl and kvorumutl, also under etcd's names.
 # Build it in the repository's root:
 #   docker build -f deploy/Dockerfile -t kvorum .
-FROM python:3.12-slim AS build
+FROM python:3.15-slim AS build
 RUN apt-get update
 RUN apt-get install -y --no-install-recommends gcc libc6-dev make
 WORKDIR /src
@@ -20,10 +20,10 @@ RUN /opt/kvorum/bin/kvorum --version | grep -x 'Build: compiled' || { cat dist/c
 # Some builders round the times of files, after which Python would ignore bytecode that is validated by time.
 RUN /opt/kvorum/bin/python -m compileall -q -f --invalidation-mode checked-hash /opt/kvorum/lib
 
-FROM python:3.12-slim
+FROM python:3.15-slim
 # The base has no bytecode, and a container cannot write any, so each start would compile the standard library.
-RUN python -m compileall -q -f --invalidation-mode checked-hash -x '/(site-packages|tests?|idlelib|lib2to3)/' \
-    /usr/local/lib/python3.12
+RUN python -m compileall -q -f --invalidation-mode checked-hash -x '/(site-packages|tests?|idlelib)/' \
+    /usr/local/lib/python3.15
 COPY --from=build /opt/kvorum /opt/kvorum
 # OpenShift runs a container as a random user in group 0.
 RUN useradd --system --uid 10001 --home-dir /var/lib/kvorum --create-home kvorum \

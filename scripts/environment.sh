@@ -47,7 +47,7 @@ is_usable() {
 }
 
 create() {
-  local version remedy='install a newer one, and name it, as in `make run PYTHON=python3.13`.'
+  local version remedy='install a newer one, and name it, as in `make run PYTHON=python3.15`.'
   # $python is not quoted, because it may be a command with arguments.
   version=$($python -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null) ||
     fail "Kvorum needs Python 3.11 or newer, but $python does not run: ${remedy/a newer one/Python}"
@@ -77,7 +77,7 @@ explain_failure() {
   fail "There is no wheel of $packages for Python $version on this machine, and pip could not build one: see $log.
 Install a C compiler, patch and Python's header files (on Debian and Ubuntu, \`apt install build-essential python3-dev libffi-dev\`),
 and Rust if that log asks for it. Then run make again.
-Or remove $directory and name a Python that has wheels, as in \`make run PYTHON=python3.13\`."
+Or remove $directory and name a Python that has wheels, as in \`make run PYTHON=python3.15\`."
 }
 
 is_usable || create

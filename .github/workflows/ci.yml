@@ -12,9 +12,9 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-latest
-    # Debian 12 has etcd 3.4.23, which the tests of the v2 API compare Kvorum with, and Python 3.11.2.
+    # Debian 12 has etcd 3.4.23, which the tests of the v2 API compare Kvorum with.
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       # The tests of deploy/ create private networks and mounts, and others need a process 1 that reaps orphans.
       options: --privileged --init
     timeout-minutes: 60
@@ -26,7 +26,7 @@ jobs:
       # `make peers` builds etcd 3.6 and 3.7.
       - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       # `make peers` installs MinIO and Helm with it.
       - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7

@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-latest
     # ci.yml explains the container and the first steps.
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --init
     timeout-minutes: 60
     steps:

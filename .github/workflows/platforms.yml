@@ -42,9 +42,7 @@ jobs:
     runs-on: ubuntu-latest
     # ci.yml explains the container and the checkout.
     container:
-      # The python image has a second libpython3.11 in /usr/local/lib, which Debian's uWSGI would load instead of
-      # Debian's. The ecosystem therefore runs on that image's base, with Debian's Python.
-      image: ${{ matrix.stages == 'ecosystem' && 'buildpack-deps:bookworm' || 'python:3.11-bookworm' }}
+      image: python:3.15-bookworm
       options: --privileged --init --volume /dev:/dev # for new loop devices
       volumes:
         - /usr/local/lib/android:/unused/android
@@ -61,7 +59,12 @@ jobs:
         uses: dtolnay/rust-toolchain@3c5f7ea28cd621ae0bf5283f0e981fb97b8a7af9 # master
         with:
           toolchain: stable
-      - run: apt-get install -y buildah maven postgresql qemu-system-x86 qemu-user qemu-utils wine
+      - name: Install a newer Java and Node.js than Debian's
+        if: matrix.stages == 'ecosystem'
+        run: |
+          micromamba create -y -p /opt/languages -c conda-forge openjdk=25 maven nodejs=26
+          echo /opt/languages/bin >>"$GITHUB_PATH"
+      - run: apt-get install -y buildah postgresql qemu-system-x86 qemu-user qemu-utils wine
       - run: ls -d /usr/lib/postgresql/*/bin >>"$GITHUB_PATH"
       # The guests need 20 GB, but a runner promises only 14. Its preinstalled SDKs are on the same disk.
       - name: Make room for the guests

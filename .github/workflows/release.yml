@@ -26,10 +26,9 @@ jobs:
         if: vars.KVORUM_MAINTAINER == ''
         run: echo '::error::Set the variable KVORUM_MAINTAINER, as docs/design/releasing.md says.'; exit 1
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
-      # The lock files are resolved for this version.
       - uses: actions/setup-python@ece7cb06caefa5fff74198d8649806c4678c61a1 # v6.3.0
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - run: make artifacts ARGS='sdist wheel chart'
       - name: Check that the tag names this release
         if: github.event_name == 'push'

@@ -29,7 +29,7 @@ jobs:
     runs-on: ubuntu-latest
     # ci.yml explains the container and the checkout.
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init --volume /dev:/dev # for new loop devices
     timeout-minutes: 360
     env:

@@ -1,4 +1,4 @@
 // Replaces the module that has etcd's server, in the tests of Kubernetes.
 module go.etcd.io/etcd/server/v3
 
-go 1.26.0
+go 1.27.0

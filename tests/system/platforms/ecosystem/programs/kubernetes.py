@@ -14,7 +14,7 @@ _VERSION: Final = "0.37.4"
 _PACKAGE: Final = "k8s.io/apiserver/pkg/storage/etcd3"
 _MODULE: Final = f"""module kvorum/kubernetes
 
-go 1.26.0
+go 1.27.0
 
 require k8s.io/apiserver v{_VERSION}
 
