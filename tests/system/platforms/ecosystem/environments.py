@@ -8,14 +8,14 @@ from pathlib import Path
 from tests.system.platforms.ecosystem.tools import call
 
 
-def installer(*packages: str) -> Callable[[Path], None]:
+def installer(*packages: str, python: str = sys.executable) -> Callable[[Path], None]:
     """Return a function that installs packages from PyPI into an environment in a directory."""
 
     def install(directory: Path) -> None:
         build_once(directory, packages, lambda: build(directory))
 
     def build(directory: Path) -> None:
-        call(sys.executable, "-m", "venv", directory)
+        call(python, "-m", "venv", directory)
         pip_install(directory, *packages)
 
     return install

@@ -164,8 +164,9 @@ def _uwsgi(command, *options):
     }
 
 
-def _program(name, packages, checks, needs=()):
-    return Program(name, needs, installer(*packages), partial(_run, checks), packages[0].partition("==")[2])
+def _program(name, packages, checks, needs=(), python=sys.executable):
+    install = installer(*packages, python=python)
+    return Program(name, needs, install, partial(_run, checks), packages[0].partition("==")[2])
 
 
 PROGRAMS = [
@@ -176,12 +177,14 @@ PROGRAMS = [
         _uwsgi(_UWSGI, "--py-call-uwsgi-fork-hooks", "--gevent 10 --gevent-early-monkey-patch"),
         ["cc"],
     ),
+    # It embeds Debian's Python, which cannot load the extension modules that .venv has for another version.
     _program(
         "Debian's uWSGI with Django",
-        [_DJANGO],
+        [_DJANGO, "httptools", "protobuf", "uvloop"],
         _uwsgi(_DEBIAN, "--lazy-apps", "--threads 2 --py-call-osafterfork")
         | {"no threads": _without_threads},
         ["uwsgi_python3"],
+        python="/usr/bin/python3",
     ),
     _program("Celery", ["celery==5.7.0", "numpy==2.4.6"], {"soft time limits": _celery, "spawn": _spawn}),
     _program("Jupyter's ipykernel", ["ipykernel==7.4.0", "numpy==2.4.6"], {"interrupts": _jupyter}),
