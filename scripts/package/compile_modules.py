@@ -33,24 +33,11 @@ FLAGS = [
 GCC_FLAGS = ["-freorder-blocks-algorithm=stc", "-freorder-blocks-and-partition", "-freorder-functions"]
 """Move the handling of errors, which is half of the code, away from what the processor has to cache."""
 CORRECTIONS = {
-    # ``data[3:2]`` raises SystemError if ``data`` is bytes. It must be empty.
-    "reversed_slice": (
-        "bytes_ops.c",
-        "slice_len = endn - startn;",
-        "slice_len = endn > startn ? endn - startn : 0;",
-    ),
     # Python 3.12 deprecates ``throw`` with three arguments. If warnings are errors, the warning would replace
     # each cancellation.
     "throw_arguments": ("misc_ops.c", "(_m, type, value, traceback, NULL)", "(_m, value, NULL)"),
-    # ``str(n)``, f-strings and ``b"%d" % n`` never free an integer of 2**62 or more. ``CPyTagged_AsObject``
-    # returns a new reference, and ``CPyTagged_LongAsObject`` a borrowed one.
-    "large_integer_leak": (
-        "misc_ops.c",
-        "PyObject_Str(CPyTagged_AsObject(n))",
-        "PyObject_Str(CPyTagged_LongAsObject(n))",
-    ),
 }
-"""File, wrong text and right text in mypyc 2.4's runtime, by the name of the reproduction in
+"""File, wrong text and right text in mypyc 2.5's runtime, by the name of the reproduction in
 tests/guards/mypyc_faults."""
 RARE_FUNCTIONS = [
     "CPy_AddTraceback",
@@ -147,28 +134,24 @@ def _variable_limits(directory: Path) -> Path:
 
 
 def corrected_source(source: str, directory: Path) -> Path:
-    """Write a copy of a module in which log lines name their place and exceptions their cause.
+    """Write a copy of a module in which log lines name their place.
 
-    base/call_site.py and base/causes.py have the inserted functions. No line moves.
+    base/call_site.py has the inserted function. No line moves.
     """
     text = Path(source).read_bytes()
     lines = text.splitlines(keepends=True)
-    insertions, imports = [], set()
+    insertions = []
     for node in ast.walk(ast.parse(text)):
         if isinstance(node, ast.Call) and LOGS.fullmatch(ast.unparse(node.func)):
-            inner, opening, closing = node.func, f"called_at({source!r}, {node.lineno}, ", ")"
-            imports.add(b"from kvorum.base.call_site import called_at\n")
-        elif isinstance(node, ast.Raise) and node.exc and node.cause:
-            inner, opening, closing = node.exc, "caused_by(", f", {ast.unparse(node.cause)})"
-            imports.add(b"from kvorum.base.causes import caused_by\n")
-        else:
-            continue
-        insertions.append((inner.lineno, inner.col_offset, opening.encode()))
-        insertions.append((inner.end_lineno or 0, inner.end_col_offset or 0, closing.encode()))
+            method, opening = node.func, f"called_at({source!r}, {node.lineno}, "
+            insertions.append((method.lineno, method.col_offset, opening.encode()))
+            insertions.append((method.end_lineno or 0, method.end_col_offset or 0, b")"))
+    if insertions:
+        lines.append(b"from kvorum.base.call_site import called_at\n")
     for line, column, inserted in sorted(insertions, reverse=True):
         lines[line - 1] = lines[line - 1][:column] + inserted + lines[line - 1][column:]
     copy = directory / source.replace("/", ".")
-    copy.write_bytes(b"".join([*lines, *sorted(imports)]))
+    copy.write_bytes(b"".join(lines))
     return copy
 
 

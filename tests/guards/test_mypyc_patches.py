@@ -12,12 +12,7 @@ from tests.support.peers import program
 
 SCRIPT = Path(__file__).parents[2] / "scripts/package/compile_modules.py"
 FAULTS = Path(__file__).with_name("mypyc_faults")
-SYMPTOMS = {
-    "large_integer_leak": "3 references leaked",
-    "lost_cause": "the cause is lost",
-    "reversed_slice": "SystemError",
-    "throw_arguments": "throw got 3 arguments",
-}
+SYMPTOMS = {"throw_arguments": "throw got 3 arguments"}
 COMPILE = """
 import runpy, sys
 from pathlib import Path
@@ -25,9 +20,6 @@ from setuptools import setup
 
 script, is_corrected, *sources = sys.argv[1:]
 build, options = runpy.run_path(script), ["--ignore-missing-imports", "--follow-imports=skip"]
-Path("copies").mkdir()
-for source in sources if is_corrected else ():
-    options += ["--shadow-file", source, str(build["corrected_source"](source, Path("copies")))]
 extensions = build["mypycify"](
     [*options, *sources], opt_level="0", debug_level="0", multi_file=True, target_dir="c", group_name="faults"
 )
