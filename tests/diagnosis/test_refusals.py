@@ -233,7 +233,9 @@ def test_tokens_that_clients_replace_stay_quiet(tmp_path, doctor, kvorumctl, is_
             assert kvorumctl(at(member), *words.split()).status == 0
 
         def use(secret, expires_at, path="/v3/kv/range"):
-            token = jwt.encode({"username": "app", "revision": 9, "exp": expires_at}, secret * 32)
+            token = jwt.encode(
+                {"username": "app", "revision": 9, "exp": expires_at}, jwt.Key.load(secret * 32, "HS256")
+            )
             assert "invalid auth token" in send(
                 member.client_port, path, {"key": "YQ=="}, Authorization=token
             )

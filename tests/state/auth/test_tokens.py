@@ -238,9 +238,11 @@ def test_a_token_of_another_method_is_rejected() -> None:
     head, _, _ = forged({"alg": "HS256", "typ": "JWT"}, GOOD).rpartition(".")
     signature = jwt.get_algorithm_by_name("HS256").sign(head.encode(), public)
     assert tokens.identify(f"{head}.{base64.urlsafe_b64encode(signature).decode()}", 1) is None
-    assert tokens.identify(jwt.encode(GOOD, key_for("RS256"), "PS256"), 1) is None
-    assert tokens.identify(jwt.encode(GOOD, _MAKE["RS"](), "RS256"), 1) is None
-    assert tokens.identify(jwt.encode(GOOD, key_for("RS256"), "RS256"), 1) == Identity("root", 9)
+    assert tokens.identify(jwt.encode(GOOD, jwt.Key.load(key_for("RS256"), "PS256")), 1) is None
+    assert tokens.identify(jwt.encode(GOOD, jwt.Key.load(_MAKE["RS"](), "RS256")), 1) is None
+    assert tokens.identify(jwt.encode(GOOD, jwt.Key.load(key_for("RS256"), "RS256")), 1) == Identity(
+        "root", 9
+    )
 
 
 @pytest.mark.parametrize(
@@ -261,7 +263,7 @@ def test_a_token_of_another_method_is_rejected() -> None:
 def test_invalid_claims_are_rejected(claims: dict[str, Any]) -> None:
     """etcd 3.5.1 panicked on a claim of another type."""
     tokens = JwtTokens(make_keys("HS256", b"", b"s" * 64), 60, Clock())
-    assert tokens.identify(jwt.encode(claims, b"s" * 64, "HS256"), 1) is None
+    assert tokens.identify(jwt.encode(claims, jwt.Key.load(b"s" * 64, "HS256")), 1) is None
 
 
 @given(st.text(max_size=200))
@@ -338,6 +340,6 @@ def test_cached_signatures_give_the_results_of_an_uncached_twin(steps):
             cached.keys = make_keys("HS256", b"", secrets[number % 2])
         for token in issued:
             twin = JwtTokens(
-                make_keys("HS256", b"", cached.keys.signing), 30, clock
+                make_keys("HS256", b"", cached.keys.signing.prepared), 30, clock
             )  # new keys are not cached
             assert cached.identify(token, 7) == twin.identify(token, 7)

@@ -460,13 +460,13 @@ def test_signed_tokens_and_replaced_keys(tmp_path: Path) -> None:
         users = enable_at(member.endpoint)
         alice = users.log_in("alice")
         alice.put(b"a/k", b"v")
-        claims = jwt.decode(users.token_of("alice"), keys[0].public_key(), ["ES256"])
+        claims = jwt.decode(users.token_of("alice"), jwt.Key.load(keys[0].public_key(), "ES256"))
         assert (claims["username"], claims["revision"]) == ("alice", 7)
         # A token from elsewhere is valid if it has the right key. One with another key isn't.
         made = {"username": "root", "revision": 7, "exp": 1 << 40}
-        users.with_metadata("token", jwt.encode(made, keys[0], "ES256")).range(b"x")
+        users.with_metadata("token", jwt.encode(made, jwt.Key.load(keys[0], "ES256"))).range(b"x")
         with refused_with(errors.ERR_INVALID_AUTH_TOKEN()):
-            users.with_metadata("token", jwt.encode(made, keys[1], "ES256")).range(b"x")
+            users.with_metadata("token", jwt.encode(made, jwt.Key.load(keys[1], "ES256"))).range(b"x")
         # A token from before a change of users is refused with etcd's text, so that clients request a new
         # one.
         root = users.log_in("root")
@@ -478,9 +478,9 @@ def test_signed_tokens_and_replaced_keys(tmp_path: Path) -> None:
         write(keys[1])
         member.wait_log("reloaded the JWT keys")
         with refused_with(errors.ERR_INVALID_AUTH_TOKEN()):
-            users.with_metadata("token", jwt.encode(made, keys[0], "ES256")).range(b"x")
+            users.with_metadata("token", jwt.encode(made, jwt.Key.load(keys[0], "ES256"))).range(b"x")
         made["revision"] = 8
-        users.with_metadata("token", jwt.encode(made, keys[1], "ES256")).range(b"x")
+        users.with_metadata("token", jwt.encode(made, jwt.Key.load(keys[1], "ES256"))).range(b"x")
         private.write_text("nonsense")
         member.wait_log("failed to reload the JWT keys; keeping the old ones")
         users.log_in("alice", "alice").put(b"a/k", b"v")

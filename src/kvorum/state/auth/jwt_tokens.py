@@ -11,7 +11,7 @@ import math
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final, final
 
@@ -60,9 +60,9 @@ class JwtKeys:
     """
 
     method: str
-    signing: Any
-    verifying: Any
-    weak: bool = False
+    signing: jwt.Key | None
+    verifying: jwt.Key
+    weak: bool
 
     def __repr__(self) -> str:
         return f"JwtKeys({self.method})"
@@ -86,7 +86,7 @@ def make_keys(
     if family == "HS":
         if not private_pem:
             raise TokenOptionsError("auth: missing key data")
-        return _tested(JwtKeys(method, private_pem, private_pem))
+        return _tested(method, private_pem, private_pem)
     private: Any = (
         _load(paths[1], serialization.load_pem_private_key, private_pem, None) if private_pem else None
     )
@@ -101,23 +101,24 @@ def make_keys(
     curve = _CURVES.get(method)
     if curve is not None and verifying.curve.name != curve:
         raise TokenOptionsError(f"auth: the key's curve is not that of {method}")
-    return _tested(JwtKeys(method, private, verifying))
+    return _tested(method, private, verifying)
 
 
-def _tested(keys: JwtKeys) -> JwtKeys:
-    """Sign and verify once, so that unusable keys are detected now."""
+def _tested(method: str, private: Any, public: Any) -> JwtKeys:
+    """Bind the keys to their method and sign once, so that unusable keys are detected now."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", InsecureKeyLengthWarning)
         try:
-            if keys.signing is not None:
-                jwt.encode({}, keys.signing, keys.method)
-            jwt.get_algorithm_by_name(keys.method).prepare_key(keys.verifying)
+            signing = None if private is None else jwt.Key.load(private, method)
+            verifying = jwt.Key.load(public, method)
+            if signing is not None:
+                jwt.encode({}, signing)
         except (jwt.PyJWTError, ValueError, TypeError):
-            raise TokenOptionsError(f"auth: the key cannot be used for {keys.method}") from None
-    if not caught:
-        return keys
-    warnings.simplefilter("ignore", InsecureKeyLengthWarning)  # the caller reports it once
-    return replace(keys, weak=True)
+            raise TokenOptionsError(f"auth: the key cannot be used for {method}") from None
+    is_weak = any(warning.category is InsecureKeyLengthWarning for warning in caught)
+    if is_weak:
+        warnings.simplefilter("ignore", InsecureKeyLengthWarning)  # the caller reports it once
+    return JwtKeys(method, signing, verifying, is_weak)
 
 
 def _check_kind(method: str, private: object, public: object) -> None:
@@ -229,7 +230,7 @@ class JwtTokens:
             raise ERR_VERIFY_ONLY
         expires_at = int(self._wall_clock() + self._ttl_seconds)
         claims = {"username": username, "revision": revision, "exp": expires_at}
-        return jwt.encode(claims, keys.signing, keys.method)
+        return jwt.encode(claims, keys.signing)
 
     def invalidate_user(self, username: str, revision: int = 0) -> None:
         """Refuse a user's tokens from before an auth revision."""

@@ -146,7 +146,7 @@ class Sessions:
         if self._kind == JWT and token not in (None, REVOKED):
             claims = jwt.decode(token, options={"verify_signature": False})
             claims["exp"] = math.ceil(time.time()) + 1
-            self._tokens[self.actor].append(jwt.encode(claims, _SIGNING_KEY))
+            self._tokens[self.actor].append(jwt.encode(claims, jwt.Key.load(_SIGNING_KEY, "HS256")))
             while time.time() < claims["exp"]:
                 use()
                 time.sleep(min(0.2, max(0, claims["exp"] - time.time())))
