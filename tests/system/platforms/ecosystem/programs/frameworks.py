@@ -23,7 +23,7 @@ from tests.system.platforms.ecosystem.tools import SOURCES, environment
 _PAGE = (SOURCES.parents[3] / "docs/using/frameworks.md").read_text()
 _GUNICORN, _UWSGI = re.findall(r"^```sh\n(.*)\n```$", _PAGE, re.M)
 _DEBIAN = _UWSGI.replace("uwsgi", "uwsgi_python3")
-_DJANGO, _GEVENT = "django==5.2.20", "gevent==26.9.0"
+_DJANGO, _GEVENT = "django==6.1.4", "gevent==26.9.0"
 
 
 class Project:
@@ -178,14 +178,15 @@ PROGRAMS = [
         ["cc"],
     ),
     # It embeds Debian's Python, which cannot load the extension modules that .venv has for another version.
+    # Django 6 needs a newer one.
     _program(
         "Debian's uWSGI with Django",
-        [_DJANGO, "httptools", "protobuf", "uvloop"],
+        ["django==5.2.20", "httptools", "protobuf", "uvloop"],
         _uwsgi(_DEBIAN, "--lazy-apps", "--threads 2 --py-call-osafterfork")
         | {"no threads": _without_threads},
         ["uwsgi_python3"],
         python="/usr/bin/python3",
     ),
-    _program("Celery", ["celery==5.7.0", "numpy==2.4.6"], {"soft time limits": _celery, "spawn": _spawn}),
-    _program("Jupyter's ipykernel", ["ipykernel==7.4.0", "numpy==2.4.6"], {"interrupts": _jupyter}),
+    _program("Celery", ["celery==5.7.0", "numpy==2.6.0"], {"soft time limits": _celery, "spawn": _spawn}),
+    _program("Jupyter's ipykernel", ["ipykernel==7.4.0", "numpy==2.6.0"], {"interrupts": _jupyter}),
 ]

@@ -20,7 +20,7 @@ from tests.system.platforms.ecosystem.environments import installer
 from tests.system.platforms.ecosystem.program import Outcome, Program, Store
 from tests.system.platforms.ecosystem.stages import lead_through
 
-_VERSION: Final = "4.1.5"
+_VERSION: Final = "4.1.6"
 _WAIT_SECONDS: Final = 120.0
 """The slowest stage waits for a TTL of 20 s, the shortest that Patroni accepts, and for PostgreSQL."""
 
@@ -210,7 +210,7 @@ def _program(api: str, section: str) -> Program:
         ]
         return lead_through(stages)
 
-    packages = (f"patroni[etcd3]=={_VERSION}", "psycopg[binary]==3.3.10", "python-etcd==0.4.5")
+    packages = (f"patroni[etcd3]=={_VERSION}", "psycopg[binary]==3.3.11", "python-etcd==0.4.5")
     return Program(
         name=f"Patroni ({api})", version=_VERSION, needs=("postgres",), install=installer(*packages), run=run
     )
