@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine, Generator
+from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
 from types import coroutine
@@ -40,6 +41,17 @@ class Tasks:
         self._tasks.pop(task)
         if not task.cancelled() and task.exception() is not None:
             self._log.error("background task failed", task=task.get_name(), error=task.exception())
+
+
+def drop_cancellation(task: asyncio.Task[Any]) -> None:
+    """Free the frames of a task that has ended, if it was cancelled.
+
+    Such a task keeps its CancelledError until someone asks for it. From Python 3.14 on, the frame of
+    ``asyncio.wait`` refers to its task, and that cycle would keep a request in memory until a collection.
+    """
+    if task.cancelled():
+        with suppress(asyncio.CancelledError):
+            task.result()
 
 
 def lanes() -> Scheduler:

@@ -121,7 +121,9 @@ def is_counted(found: object) -> bool:
 
 
 def kind_of(found: object) -> str:
-    """Coroutines count by their function, because each of the member's periodic jobs has one as well."""
+    """Coroutines and callbacks count by their function, because the member's periodic jobs have some, too."""
+    if isinstance(found, partial):
+        return f"partial({getattr(found.func, '__qualname__', '')})"
     return found.__qualname__ if inspect.iscoroutine(found) else type(found).__name__
 
 

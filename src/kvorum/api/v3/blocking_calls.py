@@ -20,7 +20,7 @@ from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.streams import CLOSED
 from kvorum.net.vital import VITAL_METHODS
 from kvorum.runtime.memory import MemoryBudget, long_bytes
-from kvorum.runtime.tasks import lanes, paced
+from kvorum.runtime.tasks import drop_cancellation, lanes, paced
 
 _End = Callable[[EtcdError], None]
 """Ends a call with an error."""
@@ -145,6 +145,7 @@ class BlockingCalls:
                 else:
                     entry.answer()
             call.on_cancel = None  # a cycle: ``cancel`` refers to the call
+            drop_cancellation(task)
             if not task.cancelled():
                 # Reading it marks it as retrieved: if the call is gone, run_deferred does nothing.
                 error = task.exception()

@@ -44,6 +44,7 @@ from kvorum.net.http2.requests import Request
 from kvorum.net.http2.streams import ResponseTemplate, Stream, StreamFactory
 from kvorum.net.sockets import end_sending
 from kvorum.runtime.scheduler import WAKE_SECONDS, scheduler_of
+from kvorum.runtime.tasks import drop_cancellation
 from kvorum.telemetry.closed_connections import count_closed, count_lost
 
 if TYPE_CHECKING:
@@ -419,7 +420,8 @@ class GrpcProtocol(CallConnection):
             self.flush_soon()  # which counts the memory of a new handler, even if it has sent nothing
         return bool(self._to_serve)
 
-    def _handler_ended(self, _task: "asyncio.Task[None]") -> None:
+    def _handler_ended(self, task: "asyncio.Task[None]") -> None:
+        drop_cancellation(task)
         self.handlers -= 1
         self._note_calls()
 

@@ -11,6 +11,7 @@ from kvorum.net.http1.router import Route
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.metering import Tally
 from kvorum.runtime.memory import Pool
+from kvorum.runtime.tasks import drop_cancellation
 from kvorum.telemetry.logging import Logger
 
 Handling: TypeAlias = Coroutine[Any, Any, HttpResponse | None]
@@ -62,10 +63,12 @@ class CurrentRequest:
             self._pool.used += size
         self._task = self._loop.create_task(running)
         self._task.add_done_callback(lambda _: handling.close())  # a cancelled task may never begin
+        self._task.add_done_callback(drop_cancellation)
 
     def run_stream(self, sending: Coroutine[Any, Any, None]) -> None:
         """Run the task that sends the body of the response."""
         self._task = self._loop.create_task(sending)
+        self._task.add_done_callback(drop_cancellation)
 
     def end_task(self) -> bool:
         """Forget the calling task. Returns False if a stream or the next request has replaced it."""
