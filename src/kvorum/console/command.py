@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import secrets
 import sys
 import tomllib
@@ -174,7 +175,7 @@ async def listening(server: ConsoleServer, host: str, port: int) -> AsyncIterato
     try:
         listener = await asyncio.get_running_loop().create_server(protocol, host, port)
     except OSError as error:
-        reason = (error.strerror or str(error)).rpartition(": ")[2]
+        reason = re.sub(r".*(: |\] )", "", error.strerror or str(error))  # asyncio adds the address and errno
         advice = "choose another address with --listen-addr"
         raise OSError(f"cannot listen on {join_host_port(host, port)}: {reason}; {advice}") from None
     try:

@@ -3,7 +3,7 @@
 import time
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass
-from os.path import commonprefix
+from itertools import takewhile
 from typing import NamedTuple, final
 
 from kvorum.base.key_range import prefix_end
@@ -113,7 +113,8 @@ class Level(NamedTuple):
         branch = self.branch
         if rows[-1].keys < limits.SMALL_BRANCH_KEYS:
             return prefix(branch).end, limits.MANY_KEYS_PER_READ
-        shared = commonprefix([row.key for row in rows[-2:]]) or b""  # noqa: RUF071 (keys, not paths)
+        columns = zip(*(row.key for row in rows[-2:]), strict=False)
+        shared = bytes(column[0] for column in takewhile(lambda column: column[0] == column[-1], columns))
         wider = (shared[: max(len(shared) - cut, len(branch))] for cut in range(limits.WIDENINGS + 1))
         return prefix(next(filter(start.startswith, wider), branch)).end, limits.KEYS_AFTER_LARGE_BRANCH
 

@@ -11,7 +11,8 @@ USER = 12345
 
 def as_service(scratch):
     """Return Kvorum in a mount namespace, where a closed folder shows only the parts that it needs."""
-    needed = {Path(path).resolve() for path in (sys.base_prefix, sys.prefix, Path(__file__).parents[3])}
+    paths = Path(sys.base_prefix), Path(sys.prefix), Path(__file__).parents[3]
+    needed = {*paths, *map(Path.resolve, paths)}  # a link to Python may be in a closed folder as well
     binds, covers = [], {}
     for path in sorted(path for path in needed if needed.isdisjoint(path.parents)):
         if closed := [folder for folder in path.parents if not folder.stat().st_mode & 1]:

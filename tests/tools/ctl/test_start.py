@@ -44,7 +44,8 @@ def imported(*words: str, **environment: str) -> set[str]:
 
 def packages(modules: set[str]) -> set[str]:
     """Return the packages that do not belong to Python."""
-    return {name.partition(".")[0].removesuffix("__mypyc") for name in modules} - set(sys.stdlib_module_names)
+    standard = {*sys.stdlib_module_names, "_missing_stdlib_info"}  # Python 3.15 generates it in its build
+    return {name.partition(".")[0].removesuffix("__mypyc") for name in modules} - standard
 
 
 def test_output_to_a_full_disk_ends_with_an_error() -> None:
@@ -72,7 +73,8 @@ def test_a_call_needs_only_messages_and_connections(start_member: StartMember) -
         modules = imported(endpoint, *words.split())
         assert packages(modules) == {"google", "hpack", "kvorum"}, words
         assert not modules & UNUSED, words
-        assert words == "member list" or "dataclasses" not in modules, words
+        if sys.version_info < (3, 14):  # later, asyncio itself imports dataclasses
+            assert words == "member list" or "dataclasses" not in modules, words
 
     # A delayed module is imported when it is used, and before a command holds anything.
     assert PYTHON_PARSER in imported(endpoint, "get", "a", PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION="python")

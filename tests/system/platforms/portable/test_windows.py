@@ -20,6 +20,7 @@ _WINDOWS_PYTHON: Final = os.environ.get("WINDOWS_PYTHON")
 _HIDE: Final = """
 import os, select, signal, sys
 import asyncio, ssl, subprocess  # they need some of the names on this system
+asyncio.new_event_loop().close()  # asyncio chooses its kind of loop at the first use, by sys.platform
 for name in ("fcntl", "grp", "lmdb", "pwd", "resource", "termios", "uvloop"):
     sys.modules[name] = None
 for module, names in {

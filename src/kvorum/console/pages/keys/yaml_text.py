@@ -34,6 +34,8 @@ def check(text: str, *, indents: bool) -> Answer:
     except _TooLargeError:
         return {"unchecked": "large"}
     except yaml.MarkedYAMLError as error:
+        if "nesting depth" in str(error.problem):  # LibYAML reads ahead, so it can reach its own limit first
+            return {"unchecked": "large"}
         at = error.problem_mark.index if error.problem_mark else 0
         return _problem(body, at, " ".join(filter(None, (error.problem, error.context))))
     except yaml.reader.ReaderError as error:
