@@ -87,9 +87,10 @@ def test_no_pattern_repeats_a_group_possessively() -> None:
     [
         (r"\bposixpath\.normpath\(", ("",), "base/urls.py"),
         (r"\basyncio\.timeout(?:_at)?\(", ("client/", "etcd3/"), "runtime/timeouts.py"),  # in users' tasks
+        (r"(?<!\bentry)\.(?:exists|is_dir|is_file)\(\)", ("",), "base/presence.py"),
     ],
 )
-def test_functions_with_faults_in_old_pythons_are_avoided(pattern, places, instead) -> None:
+def test_functions_with_faults_in_some_pythons_are_avoided(pattern, places, instead) -> None:
     files = [path for path in SOURCE if in_package(path).startswith(places) and in_package(path) != instead]
     none_of(f"{name_of(path)}:{line}: {text} (use {instead})" for path, line, text in matches(pattern, files))
 

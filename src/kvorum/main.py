@@ -18,6 +18,7 @@ from typing import Final
 
 from kvorum import ETCD_VERSION, __version__
 from kvorum.base.golang import quote
+from kvorum.base.presence import is_dir
 from kvorum.cluster.discovery.errors import FullClusterError
 from kvorum.config.flag_table import DOCUMENTED, FLAGS
 from kvorum.config.flags import CommandLine, Flag, FlagError, parse_command_line
@@ -279,7 +280,7 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
     try:
         if config.proxy == "off":
             check_leftovers(config, may_wait=config.manages_membership)
-        is_member, is_proxy = config.member_path.is_dir(), (Path(config.data_dir) / "proxy").is_dir()
+        is_member, is_proxy = is_dir(config.member_path), is_dir(Path(config.data_dir) / "proxy")
     except LeftoverError as left:
         fields = {"data-dir": config.data_dir, "error": left.problem, "advice": left.advice}
         log.fatal("cannot access data directory", fields)

@@ -24,6 +24,7 @@ from kvorum.archive.errors import ArchiveError, StoreUnavailableError, is_panic
 from kvorum.archive.s3_causes import S3Cause, cause_of
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
+from kvorum.base.presence import is_dir
 from kvorum.runtime.backoff import backoff
 from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.file_sync import sync_file, sync_path
@@ -130,7 +131,7 @@ class FolderStore:
             sync_path(path.parent)
 
     def _make_folder(self, folder: Path) -> None:
-        if not folder.is_dir():
+        if not is_dir(folder):
             if folder == self.root:
                 raise ArchiveError(f"{folder} is gone: mount its disk, or create it for a new archive")
             self._make_folder(folder.parent)
@@ -141,7 +142,7 @@ class FolderStore:
         """Return a file; None if it does not exist."""
         with self._errors(), suppress(FileNotFoundError):
             return (self.root / name).read_bytes()
-        if not self.root.is_dir():
+        if not is_dir(self.root):
             raise StoreUnavailableError(f"{self.root} is gone: mount its disk")
         return None
 

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from kvorum.base.presence import exists
 from kvorum.config.flag_table import FLAGS
 from kvorum.config.keys import keys_of_port
 from kvorum.config.settings import Config, ConfigError
@@ -46,7 +47,7 @@ def refuse_ignored(config: Config, ignored: Iterable[Ignored]) -> None:
     # An existing member has its data where the mistake has put it, so a correction would start it empty.
     is_new = False
     with suppress(OSError):  # the start reports that the directory is inaccessible
-        is_new = not config.member_path.exists()
+        is_new = not exists(config.member_path)
     for source, name, value, reason in ignored:
         if not value or value in ("false", "*", ("*",)):  # it asks for nothing
             continue

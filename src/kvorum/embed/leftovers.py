@@ -3,6 +3,7 @@
 from contextlib import suppress
 from pathlib import Path
 
+from kvorum.base.presence import exists
 from kvorum.storage import layout
 from kvorum.storage.mvcc.lmdb.library import remove_semaphores
 from kvorum.storage.wal.errors import WalLockedError
@@ -13,7 +14,7 @@ def remove_leftovers(data_dir: str) -> None:
     """Remove the semaphores of a member that has ended, unless another member is using its directory."""
     folder = layout.member_folder(Path(data_dir))
     with suppress(OSError, WalLockedError):
-        if (folder / LOCK_NAME).exists():
+        if exists(folder / LOCK_NAME):
             lock = wait_for_lock(str(folder), 0)
             try:
                 remove_semaphores(str(folder))

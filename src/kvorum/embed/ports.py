@@ -8,6 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.base.presence import exists
+
 _FILE: Final = "embedded-ports"
 """In the data directory, beside the folder that a repair replaces."""
 
@@ -89,7 +91,7 @@ def is_in_use(data_dir: str) -> bool:
 
     folder = layout.member_folder(Path(data_dir))
     try:
-        if (folder / LOCK_NAME).exists():
+        if exists(folder / LOCK_NAME):
             wait_for_lock(str(folder), 0).release()
     except WalLockedError:
         return True

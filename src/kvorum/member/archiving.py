@@ -14,6 +14,7 @@ from kvorum.archive.precautions import Precautions, timelines_in
 from kvorum.archive.recipient_check import RecipientCheck
 from kvorum.archive.stores import open_store
 from kvorum.archive.surroundings import Surroundings, beside_loop
+from kvorum.base.presence import exists
 from kvorum.base.procedures import restore_backup
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config
@@ -58,7 +59,7 @@ class Archiving:
             self._log_written_ms = _FILE_TIME_ERROR_MS + (
                 max(each.stat().st_mtime_ns for each in config.wal_path.glob("*.wal")) // 10**6
             )
-        has_data = self._log_written_ms or config.database_path.exists()  # a copied backup has no log yet
+        has_data = self._log_written_ms or exists(config.database_path)  # a copied backup has no log yet
         self._starts_empty = not has_data and config.initial_cluster_state == "new"
 
     def has_joined(self) -> None:

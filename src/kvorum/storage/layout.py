@@ -21,6 +21,8 @@ tools read such files where they are.
 from pathlib import Path
 from typing import Final
 
+from kvorum.base.presence import exists, is_dir
+
 MEMBER: Final = "member"
 CONVERTED_SUFFIX: Final = ".kvorum"
 UNFINISHED_SUFFIX: Final = ".tmp"
@@ -51,7 +53,7 @@ LOST_AND_FOUND: Final = "lost+found"
 def database_file(snap: Path) -> Path:
     """Return the database in a folder of snapshots of any format."""
     old = snap / OLD_DATABASE_FILE
-    return old if old.exists() else snap / DATABASE_FILE
+    return old if exists(old) else snap / DATABASE_FILE
 
 
 def converted_folder(root: Path) -> Path:
@@ -67,7 +69,7 @@ def unfinished(folder: Path) -> Path:
 def is_vacant(root: Path) -> bool:
     """Return whether a data directory is missing, empty, or has only the files of an unfinished command."""
     own = {root / UNFINISHED_COMMAND_FILE, unfinished(root / MEMBER), root / LOST_AND_FOUND}
-    return not root.exists() or (root.is_dir() and own.issuperset(root.iterdir()))
+    return not exists(root) or (is_dir(root) and own.issuperset(root.iterdir()))
 
 
 def converted_wal_dir(wal_dir: str) -> str:
@@ -78,11 +80,11 @@ def converted_wal_dir(wal_dir: str) -> str:
 def member_folder(root: Path) -> Path:
     """Return the folder that Kvorum works in."""
     converted = converted_folder(root)
-    return converted if converted.is_dir() else root / MEMBER
+    return converted if is_dir(converted) else root / MEMBER
 
 
 def wal_folder(root: Path, wal_dir: str) -> Path:
     """Return the folder of the log that Kvorum works on. ``wal_dir`` is ``--wal-dir``, or empty."""
     if not wal_dir:
         return member_folder(root) / "wal"
-    return Path(converted_wal_dir(wal_dir) if converted_folder(root).is_dir() else wal_dir)
+    return Path(converted_wal_dir(wal_dir) if is_dir(converted_folder(root)) else wal_dir)

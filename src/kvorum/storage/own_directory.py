@@ -16,6 +16,7 @@ from enum import Enum
 from pathlib import Path
 from typing import Final, NamedTuple, final
 
+from kvorum.base.presence import exists
 from kvorum.storage.layout import CONVERTED_SUFFIX, DATABASE_FILE
 
 _guarded: Final[dict["OwnDirectory", None]] = {}
@@ -69,7 +70,7 @@ class _OpenFolder:
             if self._has_files():
                 return self._locate()
             # After a deletion alone, self-repair may use the path again.
-            has_other_data = any(self.path.glob("*.wal")) or (self.path / DATABASE_FILE).exists()
+            has_other_data = any(self.path.glob("*.wal")) or exists(self.path / DATABASE_FILE)
         except OSError:  # a failing disk or a missing permission, which the access itself reports
             return None
         return Replacement(self.path, Location.DELETED) if has_other_data else None

@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any, Final, final
 
 from kvorum.base.golang import quote
+from kvorum.base.presence import exists
 from kvorum.telemetry.logging import DEBUG, ERROR, INFO, WARN, Output
 
 JOURNAL_DATAGRAM_BYTES: Final = 128 * 1024
@@ -306,7 +307,7 @@ class RotatingFileOutput:
         while True:
             stamp = f"{now:%Y-%m-%dT%H-%M-%S}.{now.microsecond // 1000:03d}"
             name = self._path.with_name(f"{self._path.stem}-{stamp}{self._path.suffix}")
-            if not name.exists():
+            if not exists(name):
                 return name
             now += timedelta(milliseconds=1)
 

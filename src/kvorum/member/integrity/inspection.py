@@ -9,6 +9,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from kvorum.archive.state_hash import hash_tables
+from kvorum.base.presence import exists
 from kvorum.base.steps import finish
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import BadContextError, Change
@@ -44,7 +45,7 @@ def known_condition(config: Config, records: MemberRecords) -> FileCondition | N
         return FileCondition(FileState.BLANK)
     if retirement := records.retirement():
         return retirement
-    if records.has_log and config.wal_dir and not config.snap_path.exists():
+    if records.has_log and config.wal_dir and not exists(config.snap_path):
         last = segments.list_segments(records.disk, str(config.wal_path))[-1:]
         segments.lock_segments(records.disk, last)
         records.disk.close(last[0].handle)

@@ -25,6 +25,7 @@ from dataclasses import dataclass
 from threading import Lock
 from typing import Final, NamedTuple, final
 
+from kvorum.base.presence import exists, is_file
 from kvorum.config.settings import Config
 from kvorum.member.integrity.history import LogHistory
 from kvorum.member.integrity.status import (
@@ -126,7 +127,7 @@ class MemberRecords:
     @property
     def has_database(self) -> bool:
         """Whether the directory has a database."""
-        return layout.database_file(self._config.snap_path).exists()
+        return exists(layout.database_file(self._config.snap_path))
 
     @property
     def has_data(self) -> bool:
@@ -150,7 +151,7 @@ class MemberRecords:
             with suppress(FileNotFoundError, NotADirectoryError):
                 for path in (folder / name for name in sorted(disk.list(str(folder)))):
                     found.append(path)
-                    if path.is_file():
+                    if is_file(path):
                         stat = path.stat()
                         found.append((stat.st_ino, stat.st_size, stat.st_mtime_ns))
         return found

@@ -15,6 +15,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+from kvorum.base.presence import exists
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.migrate import new_cluster
 from kvorum.member.migrate.etcd_original import keep_original, link_or_copy
@@ -87,7 +88,7 @@ def restore_in_place(folders: MemberFolders, backup: Path, local: MemberInfo, lo
         with closing(Store.open(str(database), clock=time.monotonic, with_keys=False)) as store:
             new_cluster.bump_revision(store, new_cluster.BUMP)
             new_cluster.replace_members(store, [local], log.warn)
-        if not (kept.exists() and kept.samefile(folders.database)):
+        if not (exists(kept) and kept.samefile(folders.database)):
             keep_original(folders)
         for path in [path for pattern in _OF_FORMER_MEMBER for path in folders.member.glob(pattern)]:
             path.unlink()

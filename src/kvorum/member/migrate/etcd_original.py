@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from kvorum.base.presence import exists, is_file
 from kvorum.member.migrate.member_folders import MemberFolders, TakeoverError, finish_step, remove_folder
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
@@ -20,7 +21,7 @@ def etcd_locks(folders: MemberFolders) -> Iterator[None]:
         try:
             for path in folders.segments():
                 lock_like_etcd(files.enter_context(path.open("rb")).fileno(), exclusive=False)
-            if (path := folders.database).is_file():
+            if is_file(path := folders.database):
                 fcntl.flock(files.enter_context(path.open("rb")), fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
             raise TakeoverError(f"{path} is held by another process: stop the etcd member first") from None
@@ -32,14 +33,14 @@ def keep_original(folders: MemberFolders) -> None:
     target = folders.member / layout.ETCD_ORIGINAL
     copy = MemberFolders(layout.unfinished(target), layout.unfinished(target) / "wal")
     remove_folder(copy.member)
-    if target.exists():
+    if exists(target):
         target.rename(copy.member)  # a half-removed copy must not keep the name
         remove_folder(copy.member)
     try:
         for folder in (copy.snap, copy.wal):
             OsDisk().make_dirs(str(folder))
         for path in (folders.database, *folders.snap.glob("*.snap"), *folders.snap.glob("*.snap.db")):
-            if path.is_file():
+            if is_file(path):
                 link_or_copy(path, copy.snap / path.name)  # Kvorum never writes into these files
         finish_step(copy.snap)
         for path in folders.segments():

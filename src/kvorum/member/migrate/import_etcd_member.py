@@ -27,6 +27,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.base.presence import exists
 from kvorum.member.migrate import new_cluster
 from kvorum.member.migrate.etcd_original import copy_file, etcd_locks, keep_original
 from kvorum.member.migrate.member_folders import (
@@ -86,7 +87,7 @@ def is_etcd_member(folders: MemberFolders) -> bool:
     if not folders.segments() or is_lmdb_file(database):
         return False
     # Before the v3 store, etcd wrote only a log. A Kvorum member has always had a lock file, too.
-    return is_bbolt_file(database) or not (folders.member / LOCK_NAME).exists()
+    return is_bbolt_file(database) or not exists(folders.member / LOCK_NAME)
 
 
 def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
@@ -100,17 +101,17 @@ def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
     folders = MemberFolders.of(Path(data_dir), wal_dir)
     upgrade_layout(Path(data_dir), wal_dir, log)
     unfinished = layout.unfinished(folders.member)
-    if unfinished.exists() and not folders.member.exists():
+    if exists(unfinished) and not exists(folders.member):
         raise TakeoverError(
             f"`kvorumutl` was interrupted and left {unfinished}: convert or restore the directory again"
         )
-    if layout.unfinished(folders.snap).exists() and is_lmdb_file(str(folders.database)):
+    if exists(layout.unfinished(folders.snap)) and is_lmdb_file(str(folders.database)):
         with locked(folders.member):
             _install_waiting_snapshot(folders)
     _check_wal_dir(folders, log)
     if not is_etcd_member(folders):
         return
-    if wal_dir and not folders.snap.exists():
+    if wal_dir and not exists(folders.snap):
         raise TakeoverError(
             f"{wal_dir} has a log, but {folders.snap} is missing: check --data-dir, or remove the log's"
             " files too, for an empty member; keep a copy, because the writes in them are then lost"
@@ -163,7 +164,7 @@ def _install_waiting_snapshot(folders: MemberFolders) -> None:
 
 def _read_log(folders: MemberFolders) -> MemberLog:
     """Read etcd's log. Up to 3.5, only a ``.snap`` file has the v2 keys and the valid list of members."""
-    databases = [path for path in (folders.database, *folders.snap.glob("*.snap.db")) if path.exists()]
+    databases = [path for path in (folders.database, *folders.snap.glob("*.snap.db")) if exists(path)]
     if databases and not any(map(_has_storage_version, databases)):
         return folders.read_log()
     return folders.read_log_by_markers()
@@ -256,13 +257,13 @@ class _Conversion:
     def _source(self, snapshot_index: int) -> Path | None:
         """Return the bbolt file to convert, or None. It must not be older than the snapshot."""
         path = self._original.database
-        if not path.exists():
+        if not exists(path):
             return None
         found = _index_of(path)
         received = self._original.snap / f"{snapshot_index:016x}.snap.db"
         if found >= snapshot_index:
             return path
-        if received.exists():  # etcd stopped before it had installed the received file
+        if exists(received):  # etcd stopped before it had installed the received file
             return received
         raise TakeoverError(
             f"{path} stands at log index {found}, but the log begins behind the snapshot at index"

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple, final
 
+from kvorum.base.presence import exists, is_dir
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
@@ -70,7 +71,7 @@ class MemberFolders:
 
     def segments(self) -> list[Path]:
         """Return the files of the log, in order. Their folder may have other files, too."""
-        paths = self.wal.iterdir() if self.wal.is_dir() else ()
+        paths = self.wal.iterdir() if is_dir(self.wal) else ()
         return sorted(path for path in paths if parse_segment_name(path.name))
 
     def finish_install(self, log: MemberLog) -> None:
@@ -135,7 +136,7 @@ def finish_step(folder: Path) -> None:
 
 def remove_folder(folder: Path) -> None:
     """Remove a folder with its contents, if it exists."""
-    if folder.exists():
+    if exists(folder):
         shutil.rmtree(folder)
 
 
@@ -214,7 +215,7 @@ def _remove_unfinished(temporary: MemberFolders, target: MemberFolders) -> None:
 
     The member's temporary folder is created first and removed last. Without it, the others are not from here.
     """
-    if temporary.member.exists():
+    if exists(temporary.member):
         for folder in (target.wal, temporary.wal, temporary.member):
             shutil.rmtree(folder, ignore_errors=True)
 

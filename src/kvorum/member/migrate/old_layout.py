@@ -20,6 +20,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.base.presence import exists, is_dir
 from kvorum.member.migrate.etcd_original import etcd_locks, keep_original, link_or_copy
 from kvorum.member.migrate.member_folders import MemberFolders, TakeoverError, finish_step, remove_folder
 from kvorum.server.checks.log_check import find_mismatch
@@ -70,23 +71,23 @@ def upgrade_layout(root: Path, wal_dir: str, log: Logger) -> None:
             "moved the member's files; removing the new folder now wipes the member",
             {"from": str(folder), "to": str(new.member)},
         )
-    if (root / _MOVED).exists() and (new.member / _MARK).exists():
+    if exists(root / _MOVED) and exists(new.member / _MARK):
         (new.member / _MARK).unlink()
         finish_step(new.member)
     for leftover in (root / _MOVED, layout.unfinished(folder)):  # the second is an old, interrupted takeover
-        if leftover.exists():
+        if exists(leftover):
             _remove_leftovers(old, leftover)
     if old.segments():
         raise TakeoverError(
             f"{old.wal} is the log of an earlier conversion, but {folder} is missing: check --data-dir, or"
             " remove that log to lose all writes since that conversion"
         )
-    if (new.member / _MARK).exists():
+    if exists(new.member / _MARK):
         raise TakeoverError(
             f"{new.member} is incomplete, because the move of the files from {folder} was interrupted: put"
             " that folder back, or restore a backup"
         )
-    if (new.snap / layout.OLD_DATABASE_FILE).exists():
+    if exists(new.snap / layout.OLD_DATABASE_FILE):
         _rename_database(new, log)
         log.info("renamed the database", path=str(new.database))
 
@@ -107,7 +108,7 @@ def check_unchanged(original: MemberFolders, converted: Path) -> None:
 
 def _is_replaceable(new: MemberFolders) -> bool:
     """Return whether a move has reached step 3. While etcd's database is there, etcd may have run again."""
-    return (new.member / _MARK).exists() and not is_bbolt_file(str(new.database))
+    return exists(new.member / _MARK) and not is_bbolt_file(str(new.database))
 
 
 def _has_changed(original: MemberFolders, converted: Path) -> bool:
@@ -117,7 +118,7 @@ def _has_changed(original: MemberFolders, converted: Path) -> bool:
         return False
     except (ValueError, TypeError) as error:
         raise TakeoverError(f"{converted / _ORIGIN_FILE} cannot be read: {error}") from None
-    if not original.snap.exists() or not original.segments():
+    if not exists(original.snap) or not original.segments():
         return False  # the original was deleted
     log = original.read_log()
     state = log.state
@@ -150,7 +151,7 @@ def _move(old: MemberFolders, new: MemberFolders) -> None:
         _check_log(old)
         remove_folder(old.member.with_name(_MOVED))
         OsDisk().make_dirs(str(new.member))
-        if not _is_replaceable(new) and (new.database.exists() or new.segments()):
+        if not _is_replaceable(new) and (exists(new.database) or new.segments()):
             keep_original(new)
         (new.member / _MARK).touch()
         finish_step(new.member)
@@ -167,7 +168,7 @@ def _check_folders(old: MemberFolders, new: MemberFolders) -> None:
             " there. If the member has a --wal-dir, add .kvorum to that flag"
         )
     for source, target in ((old.member, new.member), (old.snap, new.snap), (old.wal, new.wal)):
-        if source.exists() and target.exists() and source.samefile(target):
+        if exists(source) and exists(target) and source.samefile(target):
             raise TakeoverError(f"{target} and {source} are the same folder: keep only the name {source}")
     if not old.segments():
         raise TakeoverError(f"{old.member} exists but its log in {old.wal} is missing: check --wal-dir")
@@ -180,7 +181,7 @@ def _check_log(old: MemberFolders) -> None:
     except WalError as error:
         raise TakeoverError(f"cannot use the log in {old.wal}: {error}; check --wal-dir") from error
     old.finish_install(log)
-    if not database.exists():
+    if not exists(database):
         return  # the member rebuilds it from the log
     store = Store.open(str(database), clock=time.monotonic, read_only=True)
     try:
@@ -193,7 +194,7 @@ def _check_log(old: MemberFolders) -> None:
 def _replace_files(old: MemberFolders, new: MemberFolders) -> None:
     for folder in (new.snap, new.wal):
         OsDisk().make_dirs(str(folder))
-    if (database := layout.database_file(old.snap)).exists():
+    if exists(database := layout.database_file(old.snap)):
         temporary = new.snap / (TEMPORARY_PREFIX + database.name)
         temporary.unlink(missing_ok=True)
         try:
@@ -215,7 +216,7 @@ def _replace_files(old: MemberFolders, new: MemberFolders) -> None:
 
 def _remove_leftovers(old: MemberFolders, leftover: Path) -> None:
     """Remove the old log, and then the folder whose name shows that this log is not needed."""
-    if old.wal.is_dir():
+    if is_dir(old.wal):
         for path in (*old.segments(), *old.wal.glob("[01].tmp")):
             path.unlink()
         finish_step(old.wal)
@@ -230,7 +231,7 @@ def _rename_database(folders: MemberFolders, log: Logger) -> None:
     with ExitStack() as locks:
         locks.callback(DirectoryLock(str(folders.member)).release)
         locks.enter_context(etcd_locks(folders))
-        if old.exists() and folders.database.exists():  # etcd was started here by mistake
+        if exists(old) and exists(folders.database):  # etcd was started here by mistake
             unused = folders.database.rename(folders.database.with_suffix(".unused"))
             log.warn("found two databases, and set one aside", used=str(old), unused=str(unused))
         forget_record(str(old))  # the member may have gone back to format 2 after a crash

@@ -24,6 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from kvorum.base.presence import exists
 from kvorum.config.flag_table import FLAGS
 from kvorum.config.flags import FlagError, Value, parse_command_line
 from kvorum.config.settings import DEFAULT_NAME, Config
@@ -97,7 +98,7 @@ def _wait_unlocked(data_dir: Path) -> None:
     """Wait a while for another member to leave a directory. The start reports all errors."""
     folder = layout.member_folder(data_dir)
     with suppress(OSError, WalLockedError):
-        if (folder / LOCK_NAME).exists():  # a folder of etcd has none, and must not get one
+        if exists(folder / LOCK_NAME):  # a folder of etcd has none, and must not get one
             wait_for_lock(str(folder), _UNLOCK_SECONDS).release()
 
 

@@ -13,6 +13,7 @@ from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
+from kvorum.base.presence import exists, is_dir, is_file
 from kvorum.config.settings import Config
 from kvorum.member.integrity.records import EmptyJoin, FileSystem, MemberRecords
 from kvorum.runtime import failpoint
@@ -83,14 +84,12 @@ class SetAside:
         Without that room, each start would add a learner that cannot begin.
         """
         config = self._config
-        database = (
-            stored_bytes(config.database_path) if with_database and config.database_path.exists() else 0
-        )
+        database = stored_bytes(config.database_path) if with_database and exists(config.database_path) else 0
         needs = Counter({config.data_dir: database})
         needs[config.wal_dir or config.data_dir] += 2 * limits.WAL_SEGMENT_BYTES
         for folder, size in needs.items():
             if os.path.isdir(folder) and self._files.free_bytes(folder) < size:
-                self._delete(self._numbers() if config.database_path.exists() else self._numbers()[:-1])
+                self._delete(self._numbers() if exists(config.database_path) else self._numbers()[:-1])
                 if (free := self._files.free_bytes(folder)) < size:
                     return f"the disk of {folder} needs {human_bytes(size)} free, but has {human_bytes(free)}"
         return ""
@@ -110,7 +109,7 @@ class SetAside:
         if is_repair:
             times = [*self.recent_repairs(), self._files.wall_clock()]
             small_files.write(disk, member / self.repairs_path.name, times)
-        lock = DirectoryLock(str(member)) if member.is_dir() else None
+        lock = DirectoryLock(str(member)) if is_dir(member) else None
         try:
             folder = self._next_folder()
             if config.wal_dir and disk.exists(str(wal)):  # it may be a mount point, and have other files
@@ -141,7 +140,7 @@ class SetAside:
             return
         kept = limits.MAX_SET_ASIDE_COPIES
         newest = layout.database_file(self.folder / str(numbers[-1]) / layout.MEMBER / "snap")
-        if newest.is_file() and self._files.free_bytes(str(self.folder)) < 2 * stored_bytes(newest):
+        if is_file(newest) and self._files.free_bytes(str(self.folder)) < 2 * stored_bytes(newest):
             kept = 1
         self._delete(numbers[:-kept])
 

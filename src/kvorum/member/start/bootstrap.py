@@ -17,6 +17,7 @@ from typing import Final, final
 from google.protobuf.message import DecodeError
 
 from kvorum.base.limits import BUDGET_PER_COMMIT, MAX_COMMIT_BYTES, RAFT_MAX_INFLIGHT_BYTES, WAL_SEGMENT_BYTES
+from kvorum.base.presence import exists, is_file
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.membership import Cluster
@@ -262,7 +263,7 @@ class Bootstrap:
         """Call files that do not fit together damaged, unless ``--wal-dir`` may name the wrong log."""
         config, noted = self._config, self._note.place
         fault = f"{config.wal_path}: {misfit}" if isinstance(misfit, LogLostError) else str(misfit)
-        if noted == self._place or not (noted or (config.wal_dir and config.database_path.exists())):
+        if noted == self._place or not (noted or (config.wal_dir and exists(config.database_path))):
             return LostFilesError(fault)
         return BootstrapError(f"{_without_remedy(fault)}; {self._advice_on_wal_dir()}")
 
@@ -317,7 +318,7 @@ class Bootstrap:
 
     def _start_new(self, lock: DirectoryLock, joined: JoinedCluster | None) -> MemberParts:
         config = self._config
-        if config.database_path.exists():
+        if exists(config.database_path):
             self._restore_copied_backup(may_restore=joined is None)
             return self._restart(lock)
         if joined is None and has_snapshots(config, self._machine.disk):
@@ -540,7 +541,7 @@ class Bootstrap:
     def _recover_from(self, snapshot: Snapshot) -> tuple[Snapshot, Recovered]:
         start = WalSnapshot(snapshot.metadata.index, snapshot.metadata.term)
         database = self._config.database_path
-        lacks_database = not database.is_file() or not database.stat().st_size
+        lacks_database = not is_file(database) or not database.stat().st_size
         expected = Expected(
             self._machine.segment_bytes, self._note.end, lacks_database, bool(self._note.place)
         )

@@ -19,6 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.base.presence import exists
 from kvorum.base.procedures import replace_member
 from kvorum.cluster.conf_changes import BadContextError, MemberInfo, decode_steps
 from kvorum.cluster.membership import Cluster
@@ -50,7 +51,7 @@ def expect_members(config: Config, members: Sequence[MemberInfo]) -> None:
 
 def is_joining(config: Config) -> bool:
     """Return whether the member has joined a running cluster, and has not caught up with it yet."""
-    return _path(config).exists()
+    return exists(_path(config))
 
 
 @final

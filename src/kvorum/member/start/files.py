@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.base.golang import quote
+from kvorum.base.presence import exists
 from kvorum.config.settings import Config
 from kvorum.raft.types import Snapshot
 from kvorum.server.snapshots.local import LoadedState
@@ -79,7 +80,7 @@ class MemberFiles:
 def warn_if_on_nfs(path: Path, log: Logger, mounts: Path = Path("/proc/self/mountinfo")) -> None:
     """Warn if a folder, or the place where it will be, is on NFS. Does nothing without a table of mounts."""
     try:
-        device = next(folder for folder in (path, *path.parents) if folder.exists()).stat().st_dev
+        device = next(folder for folder in (path, *path.parents) if exists(folder)).stat().st_dev
         lines = mounts.read_bytes().splitlines()
     except OSError:
         return

@@ -10,6 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from kvorum.base.presence import is_dir
+
 try:
     import fcntl
 except ImportError:  # kvorumctl also runs on Windows
@@ -61,7 +63,7 @@ def sync_name(path: str | os.PathLike[str]) -> None:
 
 def make_folder(folder: Path) -> None:
     """Create a directory for its owner only, with its parents, and sync their names. Raises OSError."""
-    missing = [each for each in (folder, *folder.parents) if not each.is_dir()]
+    missing = [each for each in (folder, *folder.parents) if not is_dir(each)]
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for each in missing:
         sync_name(each)

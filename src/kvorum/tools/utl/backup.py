@@ -25,6 +25,7 @@ from crc32c import crc32c
 
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.base.presence import exists, is_dir
 from kvorum.base.urls import Url, parse_cluster, parse_urls
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
@@ -108,7 +109,7 @@ def as_bbolt(path: Path, folder: Path | None = None) -> Iterator[Path]:
 def _is_behind_its_log(database: Path, index: int) -> bool:
     """Return whether a file lies beside a longer log. Another tool may have removed the sign of the crash."""
     data = DataDir(database.resolve().parent.parent.parent)
-    return data.snap == database.resolve().parent and data.wal.is_dir() and data.may_have_entries_after(index)
+    return data.snap == database.resolve().parent and is_dir(data.wal) and data.may_have_entries_after(index)
 
 
 def read_backup(path: Path) -> BackupStatus:
@@ -178,7 +179,7 @@ class Restore:
         data = DataDir(self.data_dir, self.wal_dir)
         if not layout.is_vacant(self.data_dir):
             raise BackupError(f'data-dir "{self.data_dir}" not empty or could not be read')
-        if self.wal_dir and data.wal.exists():
+        if self.wal_dir and exists(data.wal):
             raise BackupError(f'wal-dir "{data.wal}" exists')
 
     def run(self) -> MemberInfo:
@@ -200,7 +201,7 @@ class Restore:
         member, log = Path(os.path.realpath(data.member)), Path(os.path.realpath(data.wal))
         is_inside = log.is_relative_to(member)
         wal = unfinished / log.relative_to(member) if is_inside else layout.unfinished(data.wal)
-        if wal.exists() and not unfinished.exists():  # not from an interrupted call
+        if exists(wal) and not exists(unfinished):  # not from an interrupted call
             raise BackupError(f'"{wal}" exists')
         _remove(wal, unfinished)
         try:

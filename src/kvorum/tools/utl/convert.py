@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.base.presence import exists, is_dir
 from kvorum.cluster.membership import Cluster
 from kvorum.member.migrate.export_etcd_member import hand_to_etcd, write_etcd_files
 from kvorum.member.migrate.import_etcd_member import (
@@ -34,7 +35,7 @@ def convert_directory(data_dir: Path, wal_dir: str, out: Path, out_wal_dir: str)
         BackendError, WalError, OSError: A file is damaged, or the disk failed.
     """
     original = MemberFolders.of(data_dir, wal_dir)
-    if layout.converted_folder(data_dir).is_dir():
+    if is_dir(layout.converted_folder(data_dir)):
         raise TakeoverError(f"Kvorum has taken over {data_dir}, and has newer data: copy the whole directory")
     if not is_etcd_member(original):
         raise TakeoverError(f"{data_dir} is not a data directory of etcd")
@@ -107,9 +108,9 @@ def new_directory(root: Path, wal_dir: str) -> Iterator[MemberFolders]:
     target = MemberFolders.of(Path(os.path.realpath(root)), wal_dir and os.path.realpath(wal_dir))
     if not layout.is_vacant(root):
         raise TakeoverError(f"{root} exists and is not empty")
-    if target.wal.exists():
+    if exists(target.wal):
         raise TakeoverError(f"{target.wal} exists")
-    fresh = not root.exists()
+    fresh = not exists(root)
     OsDisk().make_dirs(str(root))
     try:
         yield target

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.base.presence import exists, is_dir, is_file
 from kvorum.raft.codec import decode_entry
 from kvorum.storage import layout
 from kvorum.storage.damage import REMEDY
@@ -72,14 +73,14 @@ class DataDir:
         try:
             newest = max((marker.index for marker in valid_snapshots(str(self.wal))), default=0)
             received = Path(received_path(str(self.snap), newest))
-            return received if received.exists() and awaits_install(str(own), newest) else own
+            return received if exists(received) and awaits_install(str(own), newest) else own
         except (WalError, BackendError):
             return own
 
     def require_database(self) -> Path:
         """Return ``database``. Raises DataDirError if the file is missing."""
         database = self.database
-        if not database.is_file():
+        if not is_file(database):
             raise DataDirError(f"there is no database {database}; {REMEDY}")
         return database
 
@@ -93,15 +94,15 @@ class DataDir:
             WalLockedError: A member is running on it.
             OSError: The lock cannot be acquired.
         """
-        if not self.member.is_dir():
+        if not is_dir(self.member):
             aside = self.root / layout.SET_ASIDE
-            hint = f"; each numbered folder in {aside} is a former data directory" if aside.is_dir() else ""
+            hint = f"; each numbered folder in {aside} is a former data directory" if is_dir(aside) else ""
             raise DataDirError(f"{self.root} is not a data directory: {self.member} does not exist{hint}")
         path = self.member / LOCK_NAME
         if path.is_symlink():  # root would overwrite the file that it names
             raise DataDirError(f"{path} is a link to another file: remove it")
-        fresh = not path.exists()
-        if fresh and not layout.database_file(self.snap).exists():
+        fresh = not exists(path)
+        if fresh and not exists(layout.database_file(self.snap)):
             yield  # a lock file that stayed would make the log of etcd 2 look like Kvorum's
             return
         lock = wait_for_lock(str(self.member), self.wait_seconds)
@@ -141,7 +142,7 @@ class DataDir:
 
     def snap_names(self) -> list[str]:
         """Return the names of the ``.snap`` files, oldest first."""
-        return sorted(path.name for path in self.snap.glob("*.snap")) if self.snap.is_dir() else []
+        return sorted(path.name for path in self.snap.glob("*.snap")) if is_dir(self.snap) else []
 
 
 @final

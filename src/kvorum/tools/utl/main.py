@@ -17,6 +17,7 @@ from kvorum import ETCD_VERSION, __version__
 from kvorum.archive.errors import ArchiveError
 from kvorum.base.go_json import json_text
 from kvorum.base.golang import human_bytes
+from kvorum.base.presence import exists, is_dir
 from kvorum.base.urls import parse_urls
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
 from kvorum.member.migrate.member_folders import TakeoverError
@@ -199,7 +200,7 @@ def _verify(words: Words, params: Params) -> int:
     as_json = _only(params, "simple", "json")
     with data.locked(), ProgressLine("Verifying", form="{} records".format) as progress:
         result = verify_data_dir(data, progress.add)
-    if (mark := data.member / layout.RETIRED_FILE).exists():
+    if exists(mark := data.member / layout.RETIRED_FILE):
         note = f"{mark} says why the member has given up these files; even intact ones may be out of date"
         print(f"note: {note}", file=sys.stderr)
     if as_json:
@@ -298,7 +299,7 @@ def _hashkv(words: Words, params: Params) -> None:
     from kvorum.tools.utl.maintenance import hash_file
 
     path = _path(words)
-    if path.is_dir():
+    if is_dir(path):
         data = _data_dir(path, params)
         with data.locked(), data.store() as store:
             result = store.hash_kv(params["rev"])
@@ -319,7 +320,7 @@ def _hashkv(words: Words, params: Params) -> None:
 
 
 def _existing(path: Path) -> Path:
-    if not path.exists():
+    if not exists(path):
         raise CtlError(EXIT_ERROR, f"stat {path}: no such file or directory")
     return path
 

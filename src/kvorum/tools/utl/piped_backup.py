@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from kvorum.base.golang import human_bytes
+from kvorum.base.presence import is_dir
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.utl.backup import BackupError
 
@@ -77,14 +78,14 @@ def backup_file(word: str, data_dir: Path | None = None, *, needs_checksum: bool
 
 def _nearest_folder(path: Path) -> Path:
     path = Path(os.path.realpath(path))
-    return next(folder for folder in (path, *path.parents) if folder.is_dir())
+    return next(folder for folder in (path, *path.parents) if is_dir(folder))
 
 
 @contextmanager
 def _temporary_file(folder: Path) -> Iterator[tuple[IO[bytes], Path]]:
     """Yield a file and its path. With ``/proc`` it needs no name, so a killed process leaves nothing."""
     descriptors = Path(os.path.realpath("/proc/self/fd"))
-    if descriptors.is_dir():
+    if is_dir(descriptors):
         with tempfile.TemporaryFile(dir=folder) as file:
             yield file, descriptors / str(file.fileno())
     else:  # the folder may be the data directory, which must stay empty

@@ -16,6 +16,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
+from kvorum.base.presence import exists
 from kvorum.runtime.system.file_sync import sync_file, sync_path
 from kvorum.storage import layout
 from kvorum.storage.unfinished_command import PASSABLE_MODE, UnfinishedCommand, is_running, read_command
@@ -43,9 +44,9 @@ def reserving(command: UnfinishedCommand) -> Iterator[None]:
         OSError: The directory cannot be written.
     """
     root = Path(command.data_dir)
-    path, is_new = root / layout.UNFINISHED_COMMAND_FILE, not root.exists()
+    path, is_new = root / layout.UNFINISHED_COMMAND_FILE, not exists(root)
     is_repeated = os.path.lexists(path)
-    if (root / layout.MEMBER).exists() or not (is_repeated or layout.is_vacant(root)):
+    if exists(root / layout.MEMBER) or not (is_repeated or layout.is_vacant(root)):
         yield  # the command refuses the directory in its own words
         return
     with ExitStack() as stack:
@@ -57,7 +58,7 @@ def reserving(command: UnfinishedCommand) -> Iterator[None]:
             _remove_separate_log(root, wal, path.stat().st_mtime_ns)
         is_reported = False
         try:
-            if not (command.wal_dir and wal.exists()):  # the command refuses that log, which is not its own
+            if not (command.wal_dir and exists(wal)):  # the command refuses that log, which is not its own
                 _write(file, command)
             yield
             is_reported = True
@@ -69,7 +70,7 @@ def reserving(command: UnfinishedCommand) -> Iterator[None]:
             is_reported = is_watched and not _is_output_closed()
             raise
         finally:
-            if (root / layout.MEMBER).exists() or (is_reported and not is_repeated):
+            if exists(root / layout.MEMBER) or (is_reported and not is_repeated):
                 file.close()  # NFS would keep an open file under another name
                 _release(root, makes_private=is_new or is_repeated)
 
@@ -82,7 +83,7 @@ def _create(command: UnfinishedCommand, stack: ExitStack) -> IO[bytes]:
     umask = os.umask(0o022)
     try:
         for folder in reversed((root, *root.parents, *above_log)):
-            if not folder.exists():
+            if not exists(folder):
                 folder.mkdir(PASSABLE_MODE if os.geteuid() == 0 else PRIVATE_DIR_MODE, exist_ok=True)
                 stack.callback(_remove_if_empty, folder)
                 if folder != root:
@@ -110,10 +111,10 @@ def _remove_separate_log(root: Path, wal: Path, began_ns: int) -> None:
     """Remove the log of the interrupted call, which gets its name just before the member's folder does."""
     member, unfinished = layout.unfinished(root / layout.MEMBER), layout.unfinished(wal)
     # The log's temporary folder is created before the database, so only the rename can have removed it.
-    is_renamed = (member / "snap" / layout.DATABASE_FILE).exists() and not unfinished.exists()
-    if is_renamed and wal.exists() and wal.stat().st_mtime_ns >= began_ns:
+    is_renamed = exists(member / "snap" / layout.DATABASE_FILE) and not exists(unfinished)
+    if is_renamed and exists(wal) and wal.stat().st_mtime_ns >= began_ns:
         wal.rename(unfinished)
-    if member.exists() and unfinished.exists():
+    if exists(member) and exists(unfinished):
         shutil.rmtree(member / "snap", ignore_errors=True)
         shutil.rmtree(unfinished)
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from kvorum.base.limits import WAL_SEGMENT_BYTES
+from kvorum.base.presence import is_file
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import SnapshotMetadata
 from kvorum.server.checks.log_check import find_mismatch
@@ -80,7 +81,7 @@ def _database(data: DataDir, findings: list[Finding], on_record: Callable[[], No
     file = str(data.database)
     report = None
     try:
-        if data.database.is_file():
+        if is_file(data.database):
             data.database.open("rb").close()  # LMDB's error would not tell a missing permission from damage
             report = check_database(file, on_record)
             findings += [Finding(file, problem, REMEDY) for problem in report.problems]

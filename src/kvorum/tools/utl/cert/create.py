@@ -12,6 +12,7 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from kvorum.base.presence import exists, is_dir, is_file
 from kvorum.net.tls.pem import Block
 from kvorum.net.tls.trust.chain_link import ChainLink
 from kvorum.runtime.system.file_sync import make_folder
@@ -62,7 +63,7 @@ def create_proxies(directory: Path, proxies: Sequence[str], lifetime: timedelta)
         certificate, key = authority.issue(name, addresses, lifetime, names_user=False)
         check_ca_expiry(authority.certificate, certificate)
         files |= _pair(directory / name / "proxy", certificate, key)
-        if not (directory / name / "ca.crt").exists():  # a proxy may share the host of a member
+        if not exists(directory / name / "ca.crt"):  # a proxy may share the host of a member
             files[directory / name / "ca.crt"] = _pem(*read_chain(directory / "ca.crt"))
     _write(files)
 
@@ -117,7 +118,7 @@ def _check_absent(paths: Sequence[Path]) -> None:
 def _read_authority(directory: Path, name: str) -> Authority:
     path, key_path = directory / f"{name}.crt", directory / f"{name}.key"
     for needed in (path, key_path):
-        if not needed.is_file():
+        if not is_file(needed):
             problem = f"{needed} is missing; --certs-dir must contain the certificate and the key of the CA"
             raise CtlError(EXIT_ERROR, problem)
     for key in read_keys(key_path):
@@ -144,7 +145,7 @@ def _write(files: dict[Path, bytes]) -> None:
     folders = dict.fromkeys(path.parent for path in files)
     with ExitStack() as undo:  # so that the command can be repeated after a failure
         for folder in folders:
-            if not folder.is_dir():
+            if not is_dir(folder):
                 make_folder(folder)
                 undo.callback(folder.rmdir)
             for path in (path for path in files if path.parent == folder):

@@ -15,6 +15,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_der_private_key
 
+from kvorum.base.presence import is_dir, is_file
 from kvorum.net.tls.pem import Block, blocks_of
 from kvorum.net.tls.trust.chain_link import ChainLink
 from kvorum.runtime.system.file_sync import sync_file, sync_path
@@ -33,13 +34,13 @@ _SEARCHED_BYTES: Final = 1024 * 1024
 
 def find(path: Path, suffixes: Sequence[str] = ()) -> list[Path]:
     """Return a file itself, or the files in a directory and its direct subdirectories, by any suffixes."""
-    if not path.is_dir():
+    if not is_dir(path):
         return [path]
     found: list[Path] = []
     for entry in sorted(path.iterdir()):
         if not entry.name.startswith(".") and entry.name != "lost+found":
-            found += sorted(entry.iterdir()) if entry.is_dir() else [entry]
-    return [file for file in found if (not suffixes or file.suffix.lower() in suffixes) and file.is_file()]
+            found += sorted(entry.iterdir()) if is_dir(entry) else [entry]
+    return [file for file in found if (not suffixes or file.suffix.lower() in suffixes) and is_file(file)]
 
 
 def _content(path: Path, expected: Sequence[str] = ()) -> bytes:
@@ -79,9 +80,7 @@ def _certificate_files(path: Path) -> list[Path]:
 def report_other_files(paths: Sequence[Path]) -> None:
     """Name the files with certificates that are left out, which may be backups or configuration files."""
     used = {file.resolve() for path in paths for file in _certificate_files(path)}
-    for file in (
-        file for path in paths if path.is_dir() for file in find(path) if ".until-" not in file.name
-    ):
+    for file in (file for path in paths if is_dir(path) for file in find(path) if ".until-" not in file.name):
         kinds = _kinds_in(file)
         if file.suffix.lower() in _SEARCHED_SUFFIXES and file.resolve() not in used:
             print(f"skipped {file}: {_read_error(file)}", file=sys.stderr)

@@ -12,6 +12,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.base.presence import exists
 from kvorum.net.tls.der import SEQUENCE, fields
 from kvorum.net.tls.trust.chain_link import ChainLink
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
@@ -226,7 +227,7 @@ def _write(
         old = replaced[0]
         # The old certificate stays valid, and can be revoked only by its serial number.
         backup = Path(f"{path}.until-{old.parsed.not_valid_after_utc:%Y%m%d}-{old.serial:x}")
-        if not backup.exists():
+        if not exists(backup):
             files.create_file(backup, path.read_bytes(), 0o600)
         files.replace_file(path, data)
         for old in replaced:

@@ -14,6 +14,7 @@ from typing import Final, final
 from google.protobuf.message import DecodeError
 
 from kvorum.archive.names import cluster_of
+from kvorum.base.presence import exists, is_file
 from kvorum.base.procedures import repair_files, replace_member
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import promoting
@@ -190,7 +191,7 @@ class Repair:
         """Note what ``verify`` finds. It needs a copy, which is returned if the database is intact."""
         copy, damage = _Unfinished(work, str(self._data.wal)), self._report.damage
         copy.snap.mkdir(parents=True)
-        if not source.is_file():
+        if not is_file(source):
             damage.append(f"{source}: the file is missing")
             return None
         database = copy.snap / (
@@ -338,7 +339,7 @@ class Repair:
             layout.REVISION_CLOCK_FILE,
             layout.ARCHIVE_CLOCK_FILE,
         ):
-            if (self._data.member / name).is_file():
+            if is_file(self._data.member / name):
                 copy_readable(self._data.member / name, folders.member / name)
                 sync_path(folders.member / name)
 
@@ -346,7 +347,7 @@ class Repair:
         """Give the files to the member's user, if root runs the repair."""
         owner = self._data.member.stat()
         wal_dir = self._options.out_wal_dir  # the paths of ``folders`` no longer show whose links led there
-        if wal_dir and (wal := Path(wal_dir).with_name(folders.wal.name)).exists():
+        if wal_dir and exists(wal := Path(wal_dir).with_name(folders.wal.name)):
             hand_over(wal, owner)
         hand_over(self._options.out, owner)
 

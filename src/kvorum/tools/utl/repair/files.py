@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from kvorum.base.presence import exists, is_dir
 from kvorum.storage.damage import is_bad_sector
 from kvorum.storage.wal.content import SegmentContent
 from kvorum.storage.wal.disk import lock_like_etcd
@@ -28,10 +29,10 @@ def stopped(data: DataDir) -> Iterator[None]:
         DataDirError: The folder is not a data directory.
         WalLockedError: A member is running on it.
     """
-    if not data.member.is_dir():
+    if not is_dir(data.member):
         raise DataDirError(f"{data.root} is not a data directory: {data.member} does not exist")
     path = data.member / LOCK_NAME
-    if not path.exists():  # a running member has the file
+    if not exists(path):  # a running member has the file
         yield
         return
     with path.open("rb") as file:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import final
 
+from kvorum.base.presence import is_file
 from kvorum.cluster.membership import Cluster
 from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.rpc_pb2 import CompactionRequest
@@ -112,7 +113,7 @@ class Rebuilder:
             return None
         if (earlier := self._earlier_state()) is not None:
             base, index = earlier
-            if database.has_lost_all and index < self._sources.last_index and source.is_file():
+            if database.has_lost_all and index < self._sources.last_index and is_file(source):
                 self._carve(database, source)  # its pages may have more than the earlier state
             with opened(base.path) as donor:
                 is_later = database.index is None or index >= database.index
@@ -126,7 +127,7 @@ class Rebuilder:
             remove_database(base.path)
         if not database.check_digests():
             rewind.rebuild_revisions(database, self._sources, self._work / "rewound")
-        if not database.check_digests() and database.has_checksums and source.is_file():
+        if not database.check_digests() and database.has_checksums and is_file(source):
             self._carve(database, source)
         return None
 
