@@ -22,7 +22,8 @@ from tests.system.platforms.ecosystem.tools import SOURCES, environment
 
 _PAGE = (SOURCES.parents[3] / "docs/using/frameworks.md").read_text()
 _GUNICORN, _UWSGI = re.findall(r"^```sh\n(.*)\n```$", _PAGE, re.M)
-_DEBIAN = _UWSGI.replace("uwsgi", "uwsgi_python3")
+_DEBIAN = _UWSGI.replace("uwsgi", "uwsgi_python3", 1)
+_HOOKS = "--py-call-uwsgi-fork-hooks"
 _DJANGO, _GEVENT = "django==6.1.4", "gevent==26.9.0"
 
 
@@ -174,7 +175,7 @@ PROGRAMS = [
     _program(
         "Django in uWSGI",
         ["uwsgi==2.0.31", _DJANGO, _GEVENT],
-        _uwsgi(_UWSGI, "--py-call-uwsgi-fork-hooks", "--gevent 10 --gevent-early-monkey-patch"),
+        _uwsgi(_UWSGI, "--gevent 10 --gevent-early-monkey-patch"),
         ["cc"],
     ),
     # It embeds Debian's Python, which cannot load the extension modules that .venv has for another version.
@@ -182,7 +183,7 @@ PROGRAMS = [
     _program(
         "Debian's uWSGI with Django",
         ["django==5.2.20", "httptools", "protobuf", "uvloop"],
-        _uwsgi(_DEBIAN, "--lazy-apps", "--threads 2 --py-call-osafterfork")
+        _uwsgi(_DEBIAN.replace(f" {_HOOKS}", ""), _HOOKS, "--lazy-apps", "--threads 2 --py-call-osafterfork")
         | {"no threads": _without_threads},
         ["uwsgi_python3"],
         python="/usr/bin/python3",
