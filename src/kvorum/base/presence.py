@@ -31,3 +31,5 @@ def _mode(path: Path) -> int:
         if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
             return 0
         raise
+    except ValueError:  # no file can have this name, as with a NUL or a character that the locale lacks
+        return 0
