@@ -1,5 +1,6 @@
 """Members and proxies announce the expiry of what they really use, and stay quiet about the rest."""
 
+import os
 import re
 import subprocess
 import time
@@ -170,7 +171,9 @@ def test_a_proxy_warns(kvorum, tmp_path, is_grpc):
         flags += [f"--listen-client-urls=https://{address}"]
         flags += [f"--peer-cert-file={outgoing.cert}", f"--peer-key-file={outgoing.key}"]
     flags += [f"--cert-file={pair.cert}", f"--key-file={pair.key}", f"--data-dir={tmp_path / 'proxy'}"]
-    with subprocess.Popen([*process.kvorum().command, *flags]) as proxy:
+    # With the debug allocator, reading each of the machine's authorities would take seconds.
+    environment = os.environ | {"SSL_CERT_DIR": str(tmp_path)}
+    with subprocess.Popen([*process.kvorum().command, *flags], env=environment) as proxy:
         try:
             wait_until(lambda: bool(scrape(url, authority.context())), "the proxy's metrics")
             values = scrape(url, authority.context())
