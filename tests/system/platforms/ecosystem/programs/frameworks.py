@@ -175,7 +175,7 @@ PROGRAMS = [
     _program(
         "Django in uWSGI",
         ["uwsgi==2.0.31", _DJANGO, _GEVENT],
-        _uwsgi(_UWSGI, "--gevent 10 --gevent-early-monkey-patch"),
+        _uwsgi(_UWSGI) | _servers(_UWSGI.replace(_HOOKS, "--gevent 10 --gevent-early-monkey-patch")),
         ["cc"],
     ),
     # It embeds Debian's Python, which cannot load the extension modules that .venv has for another version.
