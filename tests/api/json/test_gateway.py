@@ -360,7 +360,7 @@ def test_a_large_wrong_key_does_not_block_the_member(tmp_path: Path) -> None:
         with watched_turns(inside) as turns:
             assert ask(inside.endpoint, "/v3/kv/put", text.decode("latin-1"))[0] == 400
         turns.check(size=8 * MB)
-        assert not turns.builtins["translate"], "that is slow for text outside ASCII"
+        assert "translate" not in turns.long_methods, "that is slow for text outside ASCII"
 
 
 @pytest.mark.interpreted

@@ -36,6 +36,8 @@ class Turns:
         self.size = self.most_size = self._earlier_size = 0
         self.builtins: Final[dict[str, int]] = defaultdict(int)
         """The calls of built-in functions in all turns, by name."""
+        self.long_methods: Final[set[str]] = set()
+        """The names of the methods that were called on a long string."""
         self._strings: Final[dict[int, object]] = {}
         """The counted strings are kept, so that no other one gets the same address."""
 
@@ -57,8 +59,8 @@ class Turns:
         """Count an event of ``sys.setprofile``."""
         if event == "c_call":
             self.calls += 1
-            self.builtins[value.__name__] += 1
-            value = value.__self__
+            name, value = value.__name__, value.__self__
+            self.builtins[name] += 1
         elif event == "return":
             self.calls += 1
             if value is None or frame.f_code.co_name == "__iter__":  # which copies nothing
@@ -71,6 +73,8 @@ class Turns:
             return
         if (type(value) is bytes or type(value) is str) and len(value) >= _LONG:
             self._count_string(value)
+            if event == "c_call":
+                self.long_methods.add(name)
 
     def _count_string(self, string: bytes | str) -> None:
         if id(string) not in self._strings:
