@@ -16,7 +16,7 @@ from urllib.request import urlopen
 from kvorum.client import Client, prefix
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
-from tests.system.platforms.ecosystem.environments import installer
+from tests.system.platforms.ecosystem.environments import installer, libpython_installer
 from tests.system.platforms.ecosystem.program import Outcome, Program
 from tests.system.platforms.ecosystem.tools import SOURCES, environment
 
@@ -25,6 +25,8 @@ _GUNICORN, _UWSGI = re.findall(r"^```sh\n(.*)\n```$", _PAGE, re.M)
 _DEBIAN = _UWSGI.replace("uwsgi", "uwsgi_python3", 1)
 _HOOKS = "--py-call-uwsgi-fork-hooks"
 _DJANGO, _GEVENT = "django==6.1.4", "gevent==26.9.0"
+_EXTENSIONS = "httptools", "protobuf", "uvloop"
+"""What the client needs in a server that embeds another version of Python than that of .venv."""
 
 
 class Project:
@@ -165,28 +167,27 @@ def _uwsgi(command, *options):
     }
 
 
-def _program(name, packages, checks, needs=(), python=sys.executable):
-    install = installer(*packages, python=python)
-    return Program(name, needs, install, partial(_run, checks), packages[0].partition("==")[2])
+def _program(name, packages, checks, needs=(), installer=installer):
+    return Program(name, needs, installer(*packages), partial(_run, checks), packages[0].partition("==")[2])
 
 
 PROGRAMS = [
     _program("Django in gunicorn", ["gunicorn==27.0.1", _DJANGO, _GEVENT], _servers(_GUNICORN)),
     _program(
         "Django in uWSGI",
-        ["uwsgi==2.0.31", _DJANGO, _GEVENT],
+        ["uwsgi==2.0.31", _DJANGO, _GEVENT, *_EXTENSIONS],
         _uwsgi(_UWSGI) | _servers(_UWSGI.replace(_HOOKS, "--gevent 10 --gevent-early-monkey-patch")),
-        ["cc"],
+        ["cc", "micromamba"],
+        libpython_installer,
     ),
-    # It embeds Debian's Python, which cannot load the extension modules that .venv has for another version.
-    # Django 6 needs a newer one.
+    # It embeds Debian's Python, which is too old for Django 6.
     _program(
         "Debian's uWSGI with Django",
-        ["django==5.2.20", "httptools", "protobuf", "uvloop"],
+        ["django==5.2.20", *_EXTENSIONS],
         _uwsgi(_DEBIAN.replace(f" {_HOOKS}", ""), _HOOKS, "--lazy-apps", "--threads 2 --py-call-osafterfork")
         | {"no threads": _without_threads},
         ["uwsgi_python3"],
-        python="/usr/bin/python3",
+        partial(installer, python="/usr/bin/python3"),
     ),
     _program("Celery", ["celery==5.7.0", "numpy==2.6.0"], {"soft time limits": _celery, "spawn": _spawn}),
     _program("Jupyter's ipykernel", ["ipykernel==7.4.0", "numpy==2.6.0"], {"interrupts": _jupyter}),
