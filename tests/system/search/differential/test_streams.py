@@ -97,6 +97,7 @@ class JsonStream:
         self._connection = http.client.HTTPConnection(users.endpoint, timeout=WAIT_SECONDS)
         body = b"".join(one if isinstance(one, bytes) else MessageToJson(one).encode() for one in requests)
         headers = {f"Grpc-Metadata-{name}": value for name, value in metadata}
+        headers["Connection"] = "close"  # or etcd discards the unread requests when it begins to respond
         self._connection.request("POST", PATHS[method], body, headers)
         self.items = self._read()
 
