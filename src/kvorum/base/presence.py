@@ -1,32 +1,38 @@
 """Whether a file or a directory exists.
 
-From Python 3.14 on, the methods of ``Path`` return False for every error. A file that the user may not reach,
-or that the disk cannot read, would then count as missing. These functions raise OSError instead.
+``os.path``, and ``Path`` from Python 3.14 on, ignore every error. A file that the user may not reach, or that
+the disk cannot read, would then count as missing. These functions raise OSError instead.
 """
 
 import errno
+import os
 import stat
 from pathlib import Path
 
 
-def exists(path: Path) -> bool:
+def exists(path: str | Path) -> bool:
     """Return whether a path leads to anything."""
     return _mode(path) != 0
 
 
-def is_dir(path: Path) -> bool:
+def is_dir(path: str | Path) -> bool:
     """Return whether a path leads to a directory."""
     return stat.S_ISDIR(_mode(path))
 
 
-def is_file(path: Path) -> bool:
+def is_file(path: str | Path) -> bool:
     """Return whether a path leads to a regular file."""
     return stat.S_ISREG(_mode(path))
 
 
-def _mode(path: Path) -> int:
+def matching(folder: str | Path, pattern: str) -> list[Path]:
+    """Return the entries of a directory whose names match a pattern, sorted. A missing directory has none."""
+    return sorted(path for path in Path(folder).iterdir() if path.match(pattern)) if is_dir(folder) else []
+
+
+def _mode(path: str | Path) -> int:
     try:
-        return path.stat().st_mode
+        return os.stat(path).st_mode
     except OSError as error:
         if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
             return 0

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from kvorum.base.presence import exists, is_file
+from kvorum.base.presence import exists, is_file, matching
 from kvorum.member.migrate.member_folders import MemberFolders, TakeoverError, finish_step, remove_folder
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
@@ -39,7 +39,8 @@ def keep_original(folders: MemberFolders) -> None:
     try:
         for folder in (copy.snap, copy.wal):
             OsDisk().make_dirs(str(folder))
-        for path in (folders.database, *folders.snap.glob("*.snap"), *folders.snap.glob("*.snap.db")):
+        snapshots = *matching(folders.snap, "*.snap"), *matching(folders.snap, "*.snap.db")
+        for path in (folders.database, *snapshots):
             if is_file(path):
                 link_or_copy(path, copy.snap / path.name)  # Kvorum never writes into these files
         finish_step(copy.snap)

@@ -10,6 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.base.presence import matching
 from kvorum.member.migrate.member_folders import (
     MemberFolders,
     MemberLog,
@@ -95,10 +96,10 @@ def _replace_database(folders: MemberFolders, log: MemberLog) -> None:
                 finish_step(folders.snap)
                 wal.save_snapshot(WalSnapshot(new.index, new.term, new.conf_state))
         finally:
-            of_log = (*folders.wal.glob("*.wal*"), *folders.wal.glob("[0-9].tmp"))
-            for path in (database, *folders.snap.glob("*.snap"), *of_log):
+            of_log = (*matching(folders.wal, "*.wal*"), *matching(folders.wal, "[0-9].tmp"))
+            for path in (database, *matching(folders.snap, "*.snap"), *of_log):
                 hand_over(path, owner)
-    for path in sorted(folders.snap.glob("*.snap"))[:-1]:
+    for path in matching(folders.snap, "*.snap")[:-1]:
         path.unlink()  # etcd must not fall back on a snapshot without the v2 tree
 
 

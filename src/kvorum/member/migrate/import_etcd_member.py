@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, final
 
-from kvorum.base.presence import exists
+from kvorum.base.presence import exists, matching
 from kvorum.member.migrate import new_cluster
 from kvorum.member.migrate.etcd_original import copy_file, etcd_locks, keep_original
 from kvorum.member.migrate.member_folders import (
@@ -156,7 +156,7 @@ def _take_over(folders: MemberFolders, log: Logger) -> None:
 def _install_waiting_snapshot(folders: MemberFolders) -> None:
     """Complete a takeover whose database is in place. After a crash, this can be repeated."""
     waiting = layout.unfinished(folders.snap)
-    for path in waiting.glob("*.snap"):
+    for path in matching(waiting, "*.snap"):
         Snapshotter(str(folders.snap)).save(read_snap_file(str(path)))
     remove_folder(waiting)
     sync_path(folders.member)
@@ -164,7 +164,7 @@ def _install_waiting_snapshot(folders: MemberFolders) -> None:
 
 def _read_log(folders: MemberFolders) -> MemberLog:
     """Read etcd's log. Up to 3.5, only a ``.snap`` file has the v2 keys and the valid list of members."""
-    databases = [path for path in (folders.database, *folders.snap.glob("*.snap.db")) if exists(path)]
+    databases = [path for path in (folders.database, *matching(folders.snap, "*.snap.db")) if exists(path)]
     if databases and not any(map(_has_storage_version, databases)):
         return folders.read_log()
     return folders.read_log_by_markers()

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple, final
 
-from kvorum.base.presence import exists, is_dir
+from kvorum.base.presence import exists, is_dir, matching
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
@@ -122,7 +122,7 @@ class MemberFolders:
 
     def _snapshots(self) -> Iterator[Snapshot]:
         """Yield the snapshots, newest first. etcd would rename a damaged file, but this only skips it."""
-        for path in sorted(self.snap.glob("*.snap"), reverse=True):
+        for path in reversed(matching(self.snap, "*.snap")):
             with suppress(SnapFileError):
                 yield read_snap_file(str(path))
 

@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, final
 
-from kvorum.base.presence import exists, is_dir
+from kvorum.base.presence import exists, is_dir, matching
 from kvorum.member.migrate.etcd_original import etcd_locks, keep_original, link_or_copy
 from kvorum.member.migrate.member_folders import MemberFolders, TakeoverError, finish_step, remove_folder
 from kvorum.server.checks.log_check import find_mismatch
@@ -205,10 +205,10 @@ def _replace_files(old: MemberFolders, new: MemberFolders) -> None:
     else:
         new.database.unlink(missing_ok=True)
     finish_step(new.snap)
-    for path in (*new.snap.glob("*.snap"), *new.segments()):
+    for path in (*matching(new.snap, "*.snap"), *new.segments()):
         path.unlink()
     finish_step(new.wal)
-    for paths, folder in ((list(old.snap.glob("*.snap")), new.snap), (old.segments(), new.wal)):
+    for paths, folder in ((matching(old.snap, "*.snap"), new.snap), (old.segments(), new.wal)):
         for path in paths:
             link_or_copy(path, folder / path.name)
         finish_step(folder)
@@ -217,7 +217,7 @@ def _replace_files(old: MemberFolders, new: MemberFolders) -> None:
 def _remove_leftovers(old: MemberFolders, leftover: Path) -> None:
     """Remove the old log, and then the folder whose name shows that this log is not needed."""
     if is_dir(old.wal):
-        for path in (*old.segments(), *old.wal.glob("[01].tmp")):
+        for path in (*old.segments(), *matching(old.wal, "[01].tmp")):
             path.unlink()
         finish_step(old.wal)
         with suppress(OSError):  # it may be a mount point, or have other files

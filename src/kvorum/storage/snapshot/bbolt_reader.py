@@ -12,6 +12,7 @@ import os
 from collections.abc import Iterator
 from typing import Final, NamedTuple, final
 
+from kvorum.base.presence import is_file
 from kvorum.runtime.system.regular_files import check_regular
 from kvorum.storage.snapshot.bbolt_format import (
     BRANCH_ELEMENT,
@@ -260,7 +261,7 @@ class BboltReader:
 
 def is_bbolt_file(path: str) -> bool:
     """Return whether a file exists and begins like a database of bbolt. Raises OSError."""
-    if not os.path.isfile(path):
+    if not is_file(path):
         return False
     with open(path, "rb") as file:
         file.seek(PAGE_HEADER.size)

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.base.presence import is_file
 from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage.mvcc.backend import recover_file
@@ -36,7 +37,7 @@ def migrate(path: str, log: Logger, clock: Callable[[], float]) -> None:
         DamagedDatabaseError: the database is damaged.
         BackendError: the disk failed, or lacks the space for a second copy.
     """
-    if not os.path.isfile(path) or not os.path.getsize(path):
+    if not is_file(path) or not os.path.getsize(path):
         return
     with CommittedReader(path, INITIAL_MAP_BYTES, None, only=[META_TABLE]) as old:
         if old.has_checksums:

@@ -26,6 +26,7 @@ import shutil
 from typing import Final
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.base.presence import exists
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage.damage import REMEDY, DamageError
 from kvorum.storage.mvcc.backend import CONSISTENT_INDEX
@@ -75,7 +76,7 @@ def finish_install(directory: str, database: str, snapshot_index: int) -> bool:
     interrupted = awaits_install(database, snapshot_index)
     if interrupted:
         path = received_path(directory, snapshot_index)
-        if not os.path.exists(path):
+        if not exists(path):
             raise InterruptedInstallError(
                 "failed to find database snapshot file (snap: snapshot file doesn't exist):"
                 f" the log begins after the snapshot at index {snapshot_index}, the database {database} is"
@@ -94,7 +95,7 @@ def finish_install(directory: str, database: str, snapshot_index: int) -> bool:
 
 def _index_of(path: str) -> int:
     """Return the consistent index of a database that no process has open; 0 without one."""
-    if not os.path.exists(path):
+    if not exists(path):
         return 0
     try:
         with CommittedReader(path, INITIAL_MAP_BYTES, None, [META]) as view:

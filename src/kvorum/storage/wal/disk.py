@@ -27,6 +27,7 @@ import sys
 from contextlib import suppress
 from typing import Final, Protocol, final
 
+from kvorum.base import presence
 from kvorum.runtime.system.file_sync import drop_cache, sync_file, sync_path
 from kvorum.runtime.system.regular_files import check_regular
 from kvorum.storage.own_directory import check_not_replaced
@@ -253,7 +254,7 @@ class OsDisk:
 
     def exists(self, path: str) -> bool:
         """See :class:`Disk`."""
-        return os.path.exists(path)
+        return presence.exists(path)
 
     def list(self, path: str) -> list[str]:
         """See :class:`Disk`."""
@@ -261,7 +262,7 @@ class OsDisk:
 
     def make_dirs(self, path: str) -> None:
         """See :class:`Disk`."""
-        if os.path.isdir(path):
+        if presence.is_dir(path):
             return
         check_not_replaced(path)
         above = os.path.dirname(path.rstrip("/"))
@@ -270,7 +271,7 @@ class OsDisk:
         try:
             os.mkdir(path, PRIVATE_DIR_MODE)
         except FileExistsError:
-            if not os.path.isdir(path):
+            if not presence.is_dir(path):
                 raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), path) from None
         self.sync_dir(above or ".")
 

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple, final
 
+from kvorum.base.presence import is_file
 from kvorum.runtime.system.regular_files import check_regular
 from kvorum.storage.damage import is_bad_sector
 from kvorum.storage.mvcc.errors import BackendError
@@ -124,7 +125,7 @@ def _header_bytes(data: bytes) -> int:
 
 def is_lmdb_file(path: str) -> bool:
     """Return whether a file exists and has at least one meta page of LMDB. Raises OSError."""
-    if not os.path.isfile(path):
+    if not is_file(path):
         return False
     with open(path, "rb", buffering=0) as file:
         if _header_bytes(file.read(META_BYTES)):
