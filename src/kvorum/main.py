@@ -285,9 +285,12 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
         fields = {"data-dir": config.data_dir, "error": left.problem, "advice": left.advice}
         log.fatal("cannot access data directory", fields)
         return EXIT_FAILURE
-    except PermissionError as error:
+    except OSError as error:
+        fields = {"data-dir": config.data_dir, "error": str(error)}
         advice = "give the directory and its files to the user that runs this member, with chown -R"
-        log.fatal("cannot access data directory", {"data-dir": config.data_dir}, error=error, advice=advice)
+        if isinstance(error, PermissionError):
+            fields["advice"] = advice
+        log.fatal("cannot access data directory", fields)
         return EXIT_FAILURE
     if is_member and is_proxy:
         log.fatal("invalid datadir; both member and proxy directories exist")

@@ -61,3 +61,9 @@ def test_a_member_that_keeps_its_data_warns_unless_compaction_was_chosen(tmp_pat
         assert not asyncio.run(
             warns(LoopMember(data_dir=tmp_path / "b", auto_compaction_retention=retention))
         )
+
+
+def test_a_data_directory_that_cannot_be_reached_is_an_error_of_the_start(tmp_path: Path) -> None:
+    with pytest.raises(StartError, match="name too long") as raised, Member(data_dir=tmp_path / ("x" * 300)):
+        pass
+    assert "Traceback" not in str(raised.value)

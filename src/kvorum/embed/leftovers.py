@@ -12,8 +12,8 @@ from kvorum.storage.wal.segments import LOCK_NAME, wait_for_lock
 
 def remove_leftovers(data_dir: str) -> None:
     """Remove the semaphores of a member that has ended, unless another member is using its directory."""
-    folder = layout.member_folder(Path(data_dir))
     with suppress(OSError, WalLockedError):
+        folder = layout.member_folder(Path(data_dir))
         if exists(folder / LOCK_NAME):
             lock = wait_for_lock(str(folder), 0)
             try:

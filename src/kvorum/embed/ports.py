@@ -89,8 +89,8 @@ def is_in_use(data_dir: str) -> bool:
     from kvorum.storage.wal.errors import WalLockedError
     from kvorum.storage.wal.segments import LOCK_NAME, wait_for_lock
 
-    folder = layout.member_folder(Path(data_dir))
     try:
+        folder = layout.member_folder(Path(data_dir))
         if exists(folder / LOCK_NAME):
             wait_for_lock(str(folder), 0).release()
     except WalLockedError:

@@ -371,3 +371,12 @@ def test_a_data_directory_that_the_user_may_not_enter_is_named_with_the_remedy(t
     last = json.loads(done.stderr.splitlines()[-1])
     assert (done.returncode, last["msg"]) == (1, "cannot access data directory")
     assert (last["data-dir"], "chown" in last["advice"]) == (str(directory), True)
+
+
+def test_another_error_of_the_data_directory_is_named_without_a_stack_trace(tmp_path: Path) -> None:
+    command = [*process.kvorum().command, f"--data-dir={tmp_path / ('x' * 300)}"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    last = json.loads(done.stderr.splitlines()[-1])
+    assert (done.returncode, last["msg"]) == (1, "cannot access data directory")
+    assert "name too long" in last["error"]
+    assert not {"stacktrace", "advice"} & {*last}

@@ -96,8 +96,8 @@ def print_address(config: Config) -> None:
 
 def _wait_unlocked(data_dir: Path) -> None:
     """Wait a while for another member to leave a directory. The start reports all errors."""
-    folder = layout.member_folder(data_dir)
     with suppress(OSError, WalLockedError):
+        folder = layout.member_folder(data_dir)
         if exists(folder / LOCK_NAME):  # a folder of etcd has none, and must not get one
             wait_for_lock(str(folder), _UNLOCK_SECONDS).release()
 
