@@ -312,6 +312,14 @@ def test_a_short_key_is_reported_as_weak() -> None:
     assert not make_keys("HS256", b"", b"s" * 64).weak
 
 
+@pytest.mark.parametrize("bits", [1024, 2048])
+def test_a_member_that_only_verifies_reports_a_weak_key_too(bits: int) -> None:
+    key = rsa.generate_private_key(65537, bits).public_key()
+    pem = key.public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+    with warnings.catch_warnings():
+        assert make_keys("RS256", pem, b"").weak == (bits < 2048)
+
+
 def test_a_key_is_read_again_when_its_permissions_change(tmp_path: Path) -> None:
     """The member could not read it when it was replaced."""
     key = tmp_path / "key"

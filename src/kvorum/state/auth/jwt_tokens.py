@@ -106,18 +106,16 @@ def make_keys(
 
 def _tested(method: str, private: Any, public: Any) -> JwtKeys:
     """Bind the keys to their method and sign once, so that unusable keys are detected now."""
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", InsecureKeyLengthWarning)
-        try:
-            signing = None if private is None else jwt.Key.load(private, method)
-            verifying = jwt.Key.load(public, method)
-            if signing is not None:
-                jwt.encode({}, signing)
-        except (jwt.PyJWTError, ValueError, TypeError):
-            raise TokenOptionsError(f"auth: the key cannot be used for {method}") from None
-    is_weak = any(warning.category is InsecureKeyLengthWarning for warning in caught)
-    if is_weak:
-        warnings.simplefilter("ignore", InsecureKeyLengthWarning)  # the caller reports it once
+    try:
+        signing = None if private is None else jwt.Key.load(private, method)
+        verifying = jwt.Key.load(public, method)
+        is_weak = verifying.Algorithm.check_key_length(verifying.prepared) is not None
+        if is_weak:
+            warnings.simplefilter("ignore", InsecureKeyLengthWarning)  # the caller reports it once
+        if signing is not None:
+            jwt.encode({}, signing)
+    except (jwt.PyJWTError, ValueError, TypeError):
+        raise TokenOptionsError(f"auth: the key cannot be used for {method}") from None
     return JwtKeys(method, signing, verifying, is_weak)
 
 
