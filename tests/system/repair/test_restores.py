@@ -115,8 +115,10 @@ def test_empty_members_do_not_join_one_restored_member(saved, tmp_path, doctor, 
             member.flags += flags
             member.start(wait=False)
         advice = f"has not been restored on {second.name}, {third.name} yet"
-        second.wait_log(advice)
-        wait_finding(partial(doctor, at(first)), "quorum", advice)
+        logged = json.loads(second.wait_log(advice))["advice"]
+        assert logged.startswith("The cluster has had no leader since its restore.")
+        assert "First " not in logged
+        assert wait_finding(partial(doctor, at(first)), "quorum", advice)["advice"].count(advice) == 1
         second.stop()
         subprocess.run([*restore, *flags_of(second)], check=True, capture_output=True)
         second.start()

@@ -121,8 +121,10 @@ def _lost(
         return found
     if instead := _better_way(facts, seen):
         return found._replace(advice=f"{instead} {found.advice}")
-    best = _best_survivor(facts, seen, f", {OR_HAS_MOVED}" * bool(moved))
-    return found._replace(advice=f"{found.advice} {best.advice}", symptoms=[best]) if best else found
+    if (best := _best_survivor(facts, seen, f", {OR_HAS_MOVED}" * bool(moved))) is None:
+        return found
+    rest = best.advice.removeprefix(f"{unrestored[0].advice} ") if unrestored else best.advice
+    return found._replace(advice=f"{found.advice} {rest}", symptoms=[best])
 
 
 def without_own_conclusion(found: Trouble) -> Trouble:

@@ -138,6 +138,8 @@ class Explanation(NamedTuple):
     def advice(self) -> str:
         """The remedies as a text."""
         text = " ".join(filter(None, (self.first, *(one.text for one in self.remedies)))) or RETRIES
+        for step in ("bring back", "check"):  # these harmless steps may follow each other in any order
+            text = text.replace(f". First {step} ", f". Also {step} ")
         return text.replace(MAJORITY_IS_LOST, f"{MAJORITY_IS_LOST}, {OR_HAS_MOVED}") if self.first else text
 
     @property
@@ -177,7 +179,7 @@ SET_ASIDE_ONLY: Final = Explanation(
 )
 
 
-_HARMLESS: Final = RemedyKind.RESTORE, RemedyKind.START, RemedyKind.FINISH
+_HARMLESS: Final = RemedyKind.START, RemedyKind.FINISH
 
 
 def remedy(kind: RemedyKind, *names: str) -> Remedy:
@@ -319,11 +321,12 @@ def _without_its_files(cause: str, evidence: Evidence, silent: Mapping[tuple[str
     if evidence.quorum or _are_all_etcd(evidence):
         return Explanation(cause, (files, replace))
     why = explain(evidence, silent)
+    restore = [one for one in why.remedies if one.kind is RemedyKind.RESTORE]  # the likeliest cause
     harmless = [one for one in why.remedies if one.kind in _HARMLESS]
-    rest = [one for one in why.remedies if one not in harmless]
+    rest = [one for one in why.remedies if one not in (*restore, *harmless)]
     # Beside another history, its files may have writes that the others lack.
     ordinary = [] if evidence.other_history else [replace]
-    return Explanation(f"{cause}; {why.cause}", (files, *harmless, *ordinary, *rest))
+    return Explanation(f"{cause}; {why.cause}", (*restore, files, *harmless, *ordinary, *rest))
 
 
 def _are_all_etcd(evidence: Evidence) -> bool:
