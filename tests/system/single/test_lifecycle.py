@@ -380,3 +380,14 @@ def test_another_error_of_the_data_directory_is_named_without_a_stack_trace(tmp_
     assert (done.returncode, last["msg"]) == (1, "cannot access data directory")
     assert "name too long" in last["error"]
     assert not {"stacktrace", "advice"} & {*last}
+
+
+def test_a_member_stops_cleanly_after_it_has_lost_the_permission_for_its_log(tmp_path: Path) -> None:
+    unprivileged = ("setpriv", "--bounding-set=-all", "--inh-caps=-all") if os.geteuid() == 0 else ()
+    program, logs = Program("kvorum", (*unprivileged, *process.kvorum().command)), tmp_path / "logs"
+    with Member(program, tmp_path / "data", flags=[f"--wal-dir={logs / 'wal'}"]) as member:
+        wait_until(lambda: any(logs.glob("wal/*.tmp")), "the spare segment")
+        logs.chmod(0)
+        status = member.stop()
+        logs.chmod(0o700)
+    assert status == -signal.SIGTERM

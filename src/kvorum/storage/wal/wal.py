@@ -29,6 +29,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final, final
 
 from kvorum.base.limits import SLOW_FSYNC_SECONDS, WAL_SEGMENT_BYTES
@@ -644,8 +645,9 @@ class Wal:
                 if segment.handle >= 0:
                     self._disk.close(segment.handle)
                     segment.handle = -1
-            if spare is not None and self._disk.exists(spare.path) and not is_replaced(spare.path):
-                self._disk.unlink(spare.path)
+            with suppress(PermissionError):  # the spare has no records, so it may stay
+                if spare is not None and self._disk.exists(spare.path) and not is_replaced(spare.path):
+                    self._disk.unlink(spare.path)
         return end
 
     def is_overwritten(self) -> bool:
