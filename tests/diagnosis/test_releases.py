@@ -35,9 +35,9 @@ def test_an_upgrade_from_the_last_release_beside_etcd(form, doctor, kvorumctl):
     cluster, _ = started(form, [process.kvorum(), release(LAST_RELEASE), process.etcd()], FAST)
     new, old, _ = cluster.members
     ask = partial(doctor, at(new))
-    wait_finding(ask, "upgrade", "m2: 0.3.0")
+    wait_finding(ask, "upgrade", "m2: 0.4.0")
     releases = [MemberRelease(one["release"], one["commit"]) for one in ask()["members"]]
-    assert [one.version for one in releases] == [__version__, "0.3.0", ""]
+    assert [one.version for one in releases] == [__version__, "0.4.0", ""]
     for one, expected in zip((new, old), releases[:2], strict=True):
         with urlopen(f"{one.url}/metrics") as page:
             (line,) = (line for line in page.read().decode().splitlines() if line.startswith("kvorum_build"))

@@ -18,7 +18,7 @@ from kvorum.client import (
 from tests.client.asynchronous import SECONDS, wait_keys, with_clients, without_space
 from tests.support import process
 from tests.support.waiting import wait_until
-from tests.system.release.upgrades.old_releases import LAST_RELEASE, source_of
+from tests.system.release.upgrades.old_releases import RELEASE_0_3, source_of
 
 pytestmark = pytest.mark.long
 
@@ -219,7 +219,7 @@ def test_a_worker_needs_only_the_prefix_of_the_queue_and_32_operations(own_membe
 
 
 def test_old_and_new_workers_neither_lose_an_item_nor_hold_it_twice(member):
-    old = source_of(LAST_RELEASE)
+    old = source_of(RELEASE_0_3)
 
     def start(name, delay=0):
         source = [] if name.startswith("new") else [f"PYTHONPATH={old}"]

@@ -30,8 +30,10 @@ LAST_OF_0_1 = "83130aeb"
 """It has format 5, too, and is the last build with the version 0.1.0."""
 RELEASE_0_2 = "dd593412"
 """It has format 5, too."""
-LAST_RELEASE = "a1fb6031"
-"""Version 0.3.0. It has format 5, too."""
+RELEASE_0_3 = "a1fb6031"
+"""It has format 5, too, and is the last with the first layout of queues."""
+LAST_RELEASE = "db506aac"
+"""Version 0.4.0. It has format 5, too."""
 LAYOUTS = ("own", "taken-over", "taken-over-wal-dir")
 FLAGS = ("--enable-v2", "--snapshot-count=10", "--heartbeat-interval=10", "--election-timeout=100")
 _ROOT = Path(__file__).parents[4]

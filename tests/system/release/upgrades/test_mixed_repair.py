@@ -45,7 +45,6 @@ def test_each_release_repairs_the_other_and_a_change_of_release_keeps_all_ids(tm
 
 @pytest.mark.slow
 def test_doctor_finds_no_other_flags_during_an_upgrade(tmp_path, doctor):
-    """In 0.3.0, --auto-repair implies --auto-join. Adding that to the others would lift their safeguards."""
     with forming(tmp_path, [release(LAST_RELEASE)] * 3, ONLY_REPAIR) as cluster:
         member = cluster.members[0]
         wait_voters(cluster, member, 3)

@@ -26,6 +26,7 @@ from tests.system.release.upgrades.old_releases import (
     LAST_THAT_FOLLOWS,
     LAYOUTS,
     RELEASE_0_2,
+    RELEASE_0_3,
     read,
     release,
     unpack,
@@ -73,6 +74,7 @@ def contents(*folders):
         slow(LAST_THAT_FOLLOWS),
         slow(LAST_OF_0_1),
         slow(RELEASE_0_2),
+        slow(RELEASE_0_3),
         LAST_RELEASE,
     ],
 )
