@@ -175,7 +175,7 @@ def check_revert(caller):
     caller.fails("has been compacted", "revert", "app/", "--to-revision=1", "--yes")
     caller.fails("--to-revision", "revert", "app/", "--to-time=2001-01-01T00:00:00Z", "--yes")
     if not caller.is_root:
-        caller.fails(DENIED, "revert", "", start, "--yes")
+        caller.fails(DENIED, "revert", "", "--from-key", start, "--yes")
 
 
 @case
@@ -273,7 +273,7 @@ def test_history_through_a_proxy_is_whole_or_ends_with_the_cause(
         assert "gRPC proxy cannot" in done.error[-1]
 
 
-def test_a_result_that_lacks_members_is_an_error(kvorumctl, tmp_path):
+def test_a_result_that_lacks_started_members_is_an_error(kvorumctl, tmp_path):
     with forming(tmp_path, [process.kvorum()]) as cluster:
         learner = cluster.join(process.kvorum(), [f"--audit-log={tmp_path / 'audit.log'}"], learner=True)
         for command in ("audit", "slow", "top"):
@@ -285,7 +285,9 @@ def test_a_result_that_lacks_members_is_an_error(kvorumctl, tmp_path):
             client.members.add([f"http://127.0.0.1:{free_port()}"], learner=True)
         for command in ("endpoint health", "endpoint status", "endpoint hashkv", "scrub"):
             done = kvorumctl("--endpoints", cluster.members[0].endpoint, *command.split(), "--cluster")
-            assert (done.status, "have not started" in done.error[-1]) == (1, True), command
+            assert (done.status, "has not started" in done.error[0]) == (0, True), command
+        for command in ("slow", "top"):
+            assert kvorumctl("--endpoints", cluster.members[0].endpoint, command).status == 0, command
 
 
 WORDS = {"history": ["k"], "diff": ["--rev=1"], "revert": ["k", "--to-revision=1", "--yes"]}

@@ -22,8 +22,9 @@ from kvorum.tools.cli.text_table import render
 from kvorum.tools.ctl.client import address_of
 from kvorum.tools.ctl.commands.endpoints import member_list
 from kvorum.tools.ctl.commands.leases import steady_renewals
-from kvorum.tools.ctl.commands.txn import parse_compare, parse_operation, split_words
+from kvorum.tools.ctl.commands.txn import parse_compare, parse_operation
 from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.line_words import split_words
 from kvorum.tools.ctl.response_format import to_plain
 from kvorum.tools.ctl.session import Session, StandardStreams
 from kvorum.tools.ctl.settings import Settings

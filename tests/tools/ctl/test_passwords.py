@@ -83,6 +83,7 @@ def test_a_terminal_never_echoes_a_new_password(member):
     words = "--user=root:long-secret", "user", "add", "--interactive=false"
     with at_terminal(member, *words, "typist") as (running, near, far):
         answer(near, far, b"Password of typist: ", b"two words")
+        answer(near, far, b"again for confirmation: ", b"two words")
         assert running.wait() == 0
     with at_terminal(member, *words, "script", typed_ahead=b"two words\n") as (running, _, _):
         assert running.wait() == 0
@@ -90,10 +91,45 @@ def test_a_terminal_never_echoes_a_new_password(member):
     assert logs_in(member, "script", "two words")
 
 
+@pytest.mark.parametrize("is_forwarded", [False, True], ids=["pipe", "terminal"])
+def test_a_script_whose_terminal_nobody_reads_gives_its_passwords(member, is_forwarded):
+    """As under ``ssh -tt``, whose own input arrives at the terminal. The login comes last, as in etcdctl."""
+    name = f"unattended-{is_forwarded}"
+    for words, text in (
+        ("get a", b"long-secret\n"),
+        (f"user add {name}", b"first\nfirst\nlong-secret\n"),
+        (f"user passwd {name} --interactive=false", b"second\nlong-secret\n"),
+    ):
+        given = {"typed_ahead": text} if is_forwarded else {"stdin": subprocess.PIPE}
+        with at_terminal(member, "--user=root", *words.split(), **given) as (running, _, _):
+            running.communicate(None if is_forwarded else text, timeout=60)
+            assert running.returncode == 0, words
+    assert logs_in(member, name, "second")
+
+
+def test_the_terminal_is_asked_for_the_login_after_a_piped_new_password(member):
+    words = "--user=root", "user", "add", "both", "--interactive=false"
+    with at_terminal(member, *words, stdin=subprocess.PIPE) as (running, near, far):
+        running.stdin.write(b"piped\n")
+        running.stdin.close()
+        answer(near, far, b"Password: ", b"long-secret")
+        assert running.wait() == 0
+    assert logs_in(member, "both", "piped")
+
+
+def test_a_typed_password_of_a_new_root_is_confirmed(kvorum):
+    for again, status in ((b"typo", 128), (b"secret", 0)):
+        with at_terminal(kvorum, "--user=root", "auth", "enable", "--create-root") as (running, near, far):
+            answer(near, far, b"Password: ", b"secret")
+            answer(near, far, b"again for confirmation: ", again)
+            assert running.wait() == status
+    assert ctl(kvorum, "user", "list", user="root:secret").stdout == b"root\n"
+
+
 def test_without_a_terminal_stdin_holds_the_password_or_the_data(member):
     assert ctl(member, "get", "a", user="root", stdin=b"long-secret\n").returncode == 0
     assert b"standard input is empty" in ctl(member, "get", "a", user="root").stderr
-    for words in (["put", "cut"], ["txn"]):
+    for words in (["put", "cut"], ["txn"], ["watch", "-i"], ["get", "a", "--cacert=/dev/stdin"]):
         done = ctl(member, *words, user="root", stdin=b"long-secret\n\nput cut 1\n\n\n")
         assert done.returncode == 128
         assert b"set ETCDCTL_PASSWORD" in done.stderr
@@ -105,6 +141,7 @@ def test_without_a_terminal_stdin_holds_the_password_or_the_data(member):
     [
         ("plain", ["--interactive=false"], b"my pass phrase"),
         ("notepad", ["--interactive=false"], b"\xef\xbb\xbfmy pass phrase\r\n"),
+        ("once", [], b"my pass phrase\n"),
         ("twice", [], b"my pass phrase\nmy pass phrase\n"),
     ],
 )

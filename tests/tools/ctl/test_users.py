@@ -30,7 +30,6 @@ SESSION: Final[Sequence[tuple[str, ...]]] = (
     ("user", "add", "bob", "--no-password", "-w", "json"),
     ("user", "add", "carl", "--interactive=false"),
     ("user", "add"),
-    ("user", "add", "a", "b"),
     ("user", "get", "nobody"),
     ("user", "delete", "carl"),
     ("user", "delete", "carl"),
@@ -43,7 +42,7 @@ SESSION: Final[Sequence[tuple[str, ...]]] = (
     ("role", "grant-permission", "reader", "ReadWrite", "b", "d"),
     ("role", "grant-permission", "reader", "write", "p/", "--prefix"),
     ("role", "grant-permission", "reader", "read", "z", "--from-key"),
-    ("role", "grant-permission", "all", "readwrite", "", "--prefix"),
+    ("role", "grant-permission", "all", "readwrite", "", "--from-key"),
     ("role", "grant-permission", "reader", "read", "a", "b", "--prefix"),
     ("role", "grant-permission", "reader", "read", "a", "b", "--from-key"),
     ("role", "grant-permission", "reader", "read", "a", "--from-key", "--prefix"),
@@ -63,7 +62,6 @@ SESSION: Final[Sequence[tuple[str, ...]]] = (
     ("role", "revoke-permission", "reader"),
     ("role", "list"),
     ("role", "list", "-w", "fields"),
-    ("role", "list", "x"),
     ("role", "delete", "all"),
     ("user", "grant-role", "ann", "reader"),
     ("user", "grant-role", "ann", "nobody"),
@@ -79,7 +77,6 @@ SESSION: Final[Sequence[tuple[str, ...]]] = (
     ("user", "revoke-role", "ann", "reader"),
     ("user", "revoke-role", "ann", "reader"),
     ("auth", "status"),
-    ("auth", "enable", "x"),
     ("auth", "enable"),
     ("auth", "enable"),
     ("get", "a"),
@@ -122,16 +119,13 @@ def test_tokens(start_member: StartMember, kvorumctl: Run) -> None:
     )
 
 
-def test_root_is_not_locked_out(start_member: StartMember, kvorumctl: Run) -> None:
-    """etcd reports success for all of these. Any user with the role root and a password will do."""
+def test_changes_that_cannot_work_are_refused(start_member: StartMember, kvorumctl: Run) -> None:
+    """etcd reports success for all of these."""
     member = start_member(process.kvorum(), flags=["--bcrypt-cost=4"])
     for words, problem in (
         ("user add root --no-password", ""),
         ("user passwd root --interactive=false", "added without a password"),
-        ("auth enable", "root could not log in"),
         ("member add m --learner --peer-urls http://127.0.0.1:99999", "a port from 1 to 65535"),
-        ("user add admin:secret", ""),
-        ("user grant-role admin root", ""),
         ("auth enable", ""),
     ):
         done = kvorumctl("--endpoints", member.endpoint, *words.split(), stdin=b"typed\n")
@@ -159,12 +153,12 @@ def test_the_role_root(start_member: StartMember, kvorumctl: Run) -> None:
 
 
 @pytest.mark.parametrize(
-    "before", [[], ["user add root:old"], ["user add root --no-password", "role add root"]], ids=len
+    "before", [[], ["user add root:$b"], ["user add root --no-password", "role add root"]], ids=len
 )
 def test_create_root_can_be_repeated(start_member: StartMember, kvorumctl: Run, before: list[str]) -> None:
     member = start_member(process.kvorum(), flags=["--bcrypt-cost=4"])
 
-    def ctl(words: str, user: str = "root", password: str = "a: $b") -> Done:
+    def ctl(words: str, user: str = "root", password: str = "$b") -> Done:
         login = {"ETCDCTL_USER": user, "ETCDCTL_PASSWORD": password}
         return kvorumctl("--endpoints", member.endpoint, *words.split(), variables=login)
 
@@ -175,10 +169,28 @@ def test_create_root_can_be_repeated(start_member: StartMember, kvorumctl: Run, 
         assert ctl("auth enable --create-root") == Done(0, b"Authentication Enabled\n", [])
     assert "authentication failed" in ctl("auth enable --create-root", password="old").error[0]
     assert (ctl("put a 1").status, ctl("put a 1", "", "").status) == (0, 1)
+    assert ctl("user list").stdout == b"root\n"
+
+
+@pytest.mark.parametrize("program", [process.kvorum, process.etcd37])
+def test_create_root_keeps_a_root_with_another_password(start_member, kvorumctl, program) -> None:
+    member = start_member(program(), flags=["--bcrypt-cost=4"])
+
+    def ctl(words: str) -> Done:
+        return kvorumctl("--endpoints", member.endpoint, *words.split())
+
+    assert ctl("user add root:right").status == 0
+    done = ctl("auth enable --create-root --user=root:typo")
+    assert (done.status, "exists with another password" in done.error[0]) == (1, True)
+    assert ctl("user list").stdout == b"root\n"  # without credentials
+    assert ctl("auth enable --create-root --user=root:right").status == 0
+    assert (ctl("user list").status, ctl("user list --user=root:right").stdout) == (1, b"root\n")
 
 
 def test_endpoints_that_were_meant_are_not_replaced_by_the_default(kvorumctl: Run) -> None:
     assert "set ETCDCTL_ENDPOINTS" in kvorumctl("user", "add", variables={"ETCDCTL_ENDPOINT": "a:1"}).error[0]
+    default = {"ETCDCTL_ENDPOINT": "http://127.0.0.1:2379"}
+    assert "requires user name" in kvorumctl("user", "add", variables=default).error[0]
 
 
 def test_an_error_shows_no_password_of_an_endpoint(kvorumctl: Run) -> None:

@@ -2,7 +2,8 @@
 
 Global flags may stand before and after the command, booleans may have a value (``--prefix=false``), and
 commands may be abbreviated. ``find_command`` finds the command, ``parse`` its flags and words, and
-``add_environment`` adds ``ETCDCTL_*`` variables. ``values_of`` then converts the flags.
+``add_environment`` adds ``ETCDCTL_*`` variables. ``values_of`` then converts the flags. Unlike those
+libraries, ``parse`` refuses the words that a command would ignore.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -14,7 +15,7 @@ from kvorum.config.flags import BOOL, LIST, Flag
 from kvorum.config.stray_text import stray_text_warnings
 from kvorum.config.typos import character_hint, flag_hint
 from kvorum.telemetry.redaction import HIDDEN
-from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 
 if TYPE_CHECKING:
     from kvorum.telemetry.logging import Logger
@@ -39,7 +40,10 @@ class ParsedCommand:
 
 @final
 class CommandNode:
-    """A command with its flags. It has either further ``commands``, or words, which ``words`` describes."""
+    """A command with its flags. It has either further ``commands``, or words, which ``words`` describes.
+
+    Each name in ``words`` permits one word, and ``...`` any number. ``[-- COMMAND]`` is all after ``--``.
+    """
 
     def __init__(
         self,
@@ -149,7 +153,7 @@ def parse(arguments: Sequence[str], command: CommandNode, path: Sequence[str] = 
     """Parse the flags and words of one command.
 
     Raises:
-        CtlError: With pflag's text.
+        CtlError: A flag is wrong, with pflag's text, or there are too many words.
     """
     line = ParsedCommand(list(path))
     waiting = iter(arguments)
@@ -165,7 +169,22 @@ def parse(arguments: Sequence[str], command: CommandNode, path: Sequence[str] = 
             _short(word, command, waiting, line)
         else:
             line.words.append(word)
+    if not line.help:
+        _refuse_further_words(line, command)
     return line
+
+
+def _refuse_further_words(line: ParsedCommand, command: CommandNode) -> None:
+    """Raise CtlError for words that the command has no place for. Empty ones hold nothing to lose.
+
+    The error does not repeat them, because they may be the rest of a password.
+    """
+    usage, dashes, _ = command.words.partition("[-- ")
+    words, most = line.words[: line.before_dashes] if dashes else line.words, len(usage.split())
+    if "..." not in usage and any(words[most:]):
+        takes = f"{command.words}; quote an argument that has spaces" if most else "no arguments"
+        problem = f"too many arguments ({len(words)}): {' '.join(line.path) or command.name} takes {takes}"
+        raise CtlError(EXIT_BAD_ARGUMENTS, problem)
 
 
 def _long(word: str, command: CommandNode, waiting: Iterator[str], line: ParsedCommand) -> None:

@@ -163,12 +163,13 @@ class Client:
         return AsyncClient._of(self._session, self._seconds)
 
     def locate(self) -> "list[LocatedMember]":
-        """Return all members of the cluster, each with an endpoint that answers. Raises CallError."""
+        """Return the members that have started, each with an endpoint that answers. Raises CallError."""
         from kvorum.diagnosis.members import locate  # imported here, because few commands need it
 
         settings = self._session._settings
         has_tls = settings.connection.context is not None
-        return self.run(locate(self.for_recipes(), settings.addresses, has_tls=has_tls))
+        located = self.run(locate(self.for_recipes(), settings.addresses, has_tls=has_tls))
+        return [one for one in located if one.member.name]
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Return the result of a coroutine that makes calls. Raises CallError."""

@@ -32,7 +32,9 @@ A condition has the form `TARGET("KEY") OPERATOR "VALUE"`. The target is
 changed the key), or `lease`. The operator is `=`, `!=`, `<` or `>`. For
 example, `create("colour") = "0"` is true if that key does not exist.
 
-A request is a `get`, `put` or `del` command, with its usual flags.""",
+A request is a `get`, `put` or `del` command, with its usual flags. Put double
+quotes around a key or value that has spaces or begins with a quote, and write
+`\\"` for a double quote within it: `put /app/db "{\\"port\\": 8080}"`.""",
 }
 
 _TXN: Final = """\

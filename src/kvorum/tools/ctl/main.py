@@ -10,7 +10,6 @@ from kvorum.tools.cli.arguments import ParsedCommand, add_environment
 from kvorum.tools.cli.tool import Command, Tool, say
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.examples import DETAILS, EXAMPLES
-from kvorum.tools.ctl.passwords import has_terminal, lacks_password
 from kvorum.tools.ctl.session import Session, StandardStreams
 from kvorum.tools.ctl.settings import GLOBAL_NAMES, NAMES, Settings, global_options, settings_of
 from kvorum.tools.ctl.table import COMMANDS, GROUPS
@@ -25,6 +24,7 @@ _LATE_MODULES: Final = (
     "locale",  # for the output of child processes
     "tempfile",  # for certificates that OpenSSL cannot read as they are
 )  # fmt: skip
+_NAMES_OF_STDIN: Final = ("/dev/stdin", "/dev/fd/0", "/proc/self/fd/0")
 
 
 def _prepare(line: ParsedCommand) -> None:
@@ -46,13 +46,13 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int 
 
         return offline.run(line)
     given = frozenset(name.replace("-", "_") for name, _ in line.flags)
-    is_asked = not params["auth_jwt_token"] and lacks_password(params["user"], params["password"])
-    streams = StandardStreams(holds_password=is_asked and not has_terminal())
+    streams = StandardStreams()
+    streams.passwords.stdin_has_data = any(text in _NAMES_OF_STDIN for _, text in line.flags)
     settings = settings_of({key: params.pop(key) for key in GLOBAL_NAMES}, given)
     words = [os.fsencode(word) for word in line.words]
     if settings.debug:
         _print_flags(settings)
-    session = Session(settings, streams, line.before_dashes, has_format="write_out" in given)
+    session = Session(settings, streams, line.before_dashes, given=given)
     try:
         command.run(session, words, params)
     except CallError as error:

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from functools import cached_property
 from typing import TYPE_CHECKING, BinaryIO, Final, TypeVar, final
 
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
 from kvorum.tools.cli.terminal import harmless, harmless_text, is_terminal
+from kvorum.tools.ctl.passwords import Passwords
 from kvorum.tools.ctl.settings import Settings
 
 if TYPE_CHECKING:  # ``version`` and the help need neither messages nor connections, so they start sooner
@@ -28,9 +28,8 @@ R = TypeVar("R", bound="Message")
 class StandardStreams:
     """The process's stdin, stdout and stderr."""
 
-    def __init__(self, *, holds_password: bool = False) -> None:
-        self._holds_password: Final = holds_password
-        """Whether the first line of stdin is taken as the password of ``--user``."""
+    def __init__(self) -> None:
+        self.passwords: Final = Passwords()
 
     def out(self, data: bytes) -> None:
         """Write to stdout."""
@@ -76,10 +75,7 @@ class StandardStreams:
         return waiting
 
     def _input(self) -> BinaryIO:
-        if self._holds_password:
-            problem = "--user has no password, and there is no terminal to ask at"
-            advice = "standard input is for the command's data, so set ETCDCTL_PASSWORD"
-            raise CtlError(EXIT_BAD_ARGUMENTS, f"{problem}; {advice}")
+        self.passwords.stdin_has_data = True
         return sys.stdin.buffer
 
 
@@ -93,23 +89,37 @@ class Session:
         streams: StandardStreams,
         before_dashes: int | None = None,
         *,
-        has_format: bool = True,
+        given: frozenset[str] = frozenset(),
     ) -> None:
-        self.settings: Final = settings
+        self._settings: Final = settings
         self.before_dashes: Final = before_dashes
         """Number of words before ``--``, or None without ``--``."""
         self.streams: Final = streams
-        self._has_format: Final = has_format
-        """Whether ``--write-out`` was given. Otherwise a terminal gets tables."""
+        self.given: Final = given
+        """The keys of the flags that were given."""
         self._client: Client | None = None
+
+    @cached_property
+    def settings(self) -> Settings:
+        """The settings, for which a missing password is asked. Raises CtlError.
+
+        A command reads its data or a new password before it uses them, so that this password is neither.
+        """
+        user, password = self.streams.passwords.login(self._settings.user, self._settings.password)
+        return self._settings._replace(user=user, password=password)
+
+    def ask_password_before_data(self) -> None:
+        """Ask for a missing password now, for a command whose input a person may be about to type."""
+        self.streams.passwords.stdin_has_data = True
+        _ = self.settings
 
     @cached_property
     def printer(self) -> "Printer":
         """Return the printer for ``--write-out``. Raises CtlError for an unknown format."""
         from kvorum.tools.ctl.printers import TerminalPrinter, printer_of
 
-        settings, streams = self.settings, self.streams
-        if not self._has_format and streams.columns():
+        settings, streams = self._settings, self.streams
+        if "write_out" not in self.given and streams.columns():
             return TerminalPrinter(streams, hexadecimal=settings.hex)
         return printer_of(settings.write_out, streams, hexadecimal=settings.hex)
 

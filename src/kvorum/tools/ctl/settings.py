@@ -1,6 +1,7 @@
 """The flags that all commands share, and the settings that result from them."""
 
 import os
+import re
 import sys
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
@@ -8,11 +9,10 @@ from typing import Any, Final, NamedTuple
 from kvorum.base.duration import SECOND, Duration
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, Flag
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
-from kvorum.tools.ctl.passwords import login
 
 NAMES: Final = ("kvorumctl", "etcdctl")
 """The names of the program."""
-
+_DEFAULT_ENDPOINTS: Final = re.compile(r"((https?://)?(127\.0\.0\.1|localhost):2379/?,?)*")
 
 _TWO_SECONDS: Final = Duration(2 * SECOND)
 _FIVE_SECONDS: Final = Duration(5 * SECOND)
@@ -84,7 +84,7 @@ GLOBAL_NAMES: Final = frozenset(item.key for item in global_options())
 
 
 def settings_of(params: Mapping[str, Any], given: frozenset[str]) -> Settings:
-    """Return the settings for the parsed global flags.
+    """Return the settings for the parsed global flags. ``user`` may still include the password.
 
     Args:
         params: The values of the flags.
@@ -100,12 +100,12 @@ def settings_of(params: Mapping[str, Any], given: frozenset[str]) -> Settings:
     endpoints = discovered_endpoints(domain, params["discovery_srv_name"], insecure) if domain else []
     if not endpoints:
         endpoints = [part.strip() for part in params["endpoints"]]
-    if not endpoints and os.environ.get("ETCDCTL_ENDPOINT"):
+    if not endpoints and not _DEFAULT_ENDPOINTS.fullmatch(os.environ.get("ETCDCTL_ENDPOINT", "")):
         # This is the name of etcdctl 2, and the default endpoint may belong to another cluster.
         raise CtlError(EXIT_BAD_ARGUMENTS, "ETCDCTL_ENDPOINT has no effect; set ETCDCTL_ENDPOINTS instead")
-    user, password = ("", "") if params["auth_jwt_token"] else login(params["user"], params["password"])
     kept = {name: params[name] for name in Settings._fields if name in params}
-    kept |= {"user": user, "password": password}
+    if params["auth_jwt_token"]:
+        kept |= {"user": "", "password": ""}
     kept["endpoints"] = tuple(endpoints) or Settings().endpoints
     kept["server_name"] = "" if insecure else domain
     return Settings(**kept)

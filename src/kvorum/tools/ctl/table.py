@@ -90,7 +90,7 @@ COMMANDS: Final = (
        keys.compaction_options),
     _C("watch", "[KEY] [RANGE_END] [-- COMMAND]", "Print changes as they happen.", watching.run_watch,
        watching.watch_options),
-    _C("lock", "NAME [COMMAND]", "Acquire a lock and hold it.", locks.run_lock, locks.lock_options),
+    _C("lock", "NAME [COMMAND...]", "Acquire a lock and hold it.", locks.run_lock, locks.lock_options),
     _C("elect", "ELECTION [PROPOSAL]", "Campaign in an election, or observe it.", locks.run_elect,
        locks.elect_options),
     _C("make-mirror", "DESTINATION", "Copy keys and all changes to another cluster.", mirror.run_mirror,

@@ -7,10 +7,12 @@ import pytest
 
 from kvorum import client as python
 from kvorum.proto import rpc_pb2 as pb
+from tests.proxy.support import grpc_proxy
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl
+from tests.support.cluster import forming
 from tests.support.process import Member, serving
 from tests.support.waiting import wait_until
 from tests.tools.ctl.conftest import Run
@@ -104,10 +106,6 @@ def test_a_new_run_deletes_keys_only_on_request(members: list[Member], kvorumctl
         done = kvorumctl("--endpoints", members[0].endpoint, *words)
         assert (done.status, target.get(b"copy/a")) == (1, None)
         assert '"copy/deleted"); add --extra-keys=delete' in done.error[0]
-        onto_itself = ("--prefix=new/", "--no-dest-prefix", "--extra-keys=delete", members[0].endpoint)
-        assert (
-            "same ID" in kvorumctl("--endpoints", members[0].endpoint, "make-mirror", *onto_itself).error[0]
-        )
         emptied = kvorumctl("--endpoints", members[0].endpoint, *words, "--extra-keys=delete")
         assert "may be the only copy" in emptied.error[0]
         with Waiting("kvorumctl", members[0], *words, "--extra-keys=keep"):
@@ -121,6 +119,46 @@ def test_a_new_run_deletes_keys_only_on_request(members: list[Member], kvorumctl
             assert mirror.process.wait(120) == 1
             assert mirror.process.stderr is not None
             assert b'has lost the last change of "copy/b"' in mirror.process.stderr.read()
+
+
+@pytest.mark.parametrize("program", [process.kvorum, process.etcd37])
+def test_a_mirror_onto_its_own_cluster_must_not_overlap(program, kvorumctl: Run, tmp_path: Path) -> None:
+    with forming(tmp_path, [program()] * 2) as cluster:
+        one, other = cluster.members
+        client = cluster.client(one)
+        revision = client.put(b"app/a", b"1").header.revision
+        destination = other.endpoint.replace("127.0.0.1", "localhost")
+        for flags in (
+            "",
+            "--dest-prefix=copy/",
+            "--prefix=app/ --rev=2 --extra-keys=keep",
+            "--prefix=app/ --dest-prefix=app/copy/",
+            "--prefix=app/ --no-dest-prefix --extra-keys=delete",
+        ):
+            done = kvorumctl("--endpoints", one.endpoint, "make-mirror", destination, *flags.split())
+            assert (done.status, "are the same cluster" in done.error[0]) == (1, True), flags
+        with grpc_proxy(program(), tmp_path, other.endpoint) as proxy:
+            for source, target in ((proxy, one.endpoint), (one.endpoint, proxy)):
+                assert (
+                    "are the same cluster" in kvorumctl("--endpoints", source, "make-mirror", target).error[0]
+                )
+        assert client.range(b"app/a").header.revision == revision
+        assert kvorumctl("--endpoints", one.endpoint, "lease", "list").stdout == b"found 0 leases\n"
+        with Waiting("kvorumctl", one, "make-mirror", "--prefix=app/", "--dest-prefix=copy/", destination):
+            wait_mirrored(client, {b"copy/a": b"1"})
+
+
+def test_a_mirror_to_another_cluster_with_the_same_ids(members: list[Member], tmp_path: Path) -> None:
+    first = members[0]
+    flags = [f"--initial-advertise-peer-urls={first.peer_url}", f"--initial-cluster={first.initial_cluster}"]
+    with (
+        Member(process.kvorum(), tmp_path / "twin", flags=flags) as twin,
+        Client(first.endpoint) as source,
+        Client(twin.endpoint) as target,
+    ):
+        assert source.put(b"twin/a", b"1").header.cluster_id == target.range(b"a").header.cluster_id
+        with Waiting("kvorumctl", first, "make-mirror", "--prefix=twin/", twin.endpoint):
+            assert wait_until(lambda: target.get(b"twin/a")) == b"1"
 
 
 def test_a_destination_with_tls_and_a_password(members: list[Member], tmp_path: Path) -> None:

@@ -125,7 +125,7 @@ def test_all_keys_return_within_the_limits_of_a_request(ctl, client):
     then = put_all(client, [b"\0", b"\xff\xff"])
     old = state(client)
     client.delete(b"\0", b"\0")
-    done = ctl("revert", "", then, "--yes", "-w", "json")
+    done = ctl("revert", "", "--from-key", then, "--yes", "-w", "json")
     assert (done.status, done.error) == (1, ["Error: 1 key could not be reverted"])
     shown = json.loads(done.stdout)
     assert [(b64decode(one["key"]), one["reason"]) for one in shown["skipped"]] == [(too_large, "too_large")]
@@ -176,12 +176,12 @@ def test_a_key_returns_with_its_lease_or_not_at_all(ctl, client):
     client.delete(b"living")
     client.revoke(ended)
     client.put(b"taken", b"new", lease=living)
-    done = ctl("revert", "", then, "--yes")
+    done = ctl("revert", "", "--from-key", then, "--yes")
     expected = {b"living": (b"old", living), b"taken": (b"new", living)}
     assert (done.status, state(client)) == (0, expected)
     assert b"Skip 2 keys whose lease is gone" in done.stdout
     assert b'  "lock" (lease %016x)\n' % ended in done.stdout
-    assert b"never expire" in ctl("revert", "", then, "--yes", "--restore-expired").stdout
+    assert b"never expire" in ctl("revert", "", "--from-key", then, "--yes", "--restore-expired").stdout
     assert state(client) == expected | {b"lock": (b"old", 0)}
 
 

@@ -39,54 +39,47 @@ def hashkv_options() -> list[Flag]:
     return [*endpoint_options(), Flag("rev", INT, "0", "hash up to this revision")]
 
 
-def cluster_endpoints(session: Session, params: Params, unstarted: set[int] | None = None) -> Sequence[str]:
-    """Return the given endpoints, or those of all members with ``--cluster``.
-
-    ``unstarted`` gets the IDs of the members that have no endpoint yet.
-    """
+def cluster_endpoints(session: Session, params: Params) -> Sequence[str]:
+    """Return the given endpoints, or those of all members with ``--cluster``."""
     if not params["cluster"]:
         return session.settings.endpoints
     try:
-        return _urls(member_list(session), unstarted)
+        return _urls(session, member_list(session))
     except CallError as error:
         raise CtlError(
             EXIT_ERROR, f"failed to fetch endpoints from etcd cluster member list: {error.message}"
         ) from None
 
 
-def _urls(response: pb.MemberListResponse, unstarted: set[int] | None) -> list[str]:
-    if unstarted is not None:
-        unstarted.update(member.ID for member in response.members if not member.clientURLs)
+def _urls(session: Session, response: pb.MemberListResponse) -> list[str]:
+    """Return the client URLs. A member without any is no failure: scripts take that for "no cluster"."""
+    for member in response.members:
+        if not member.clientURLs:
+            session.streams.error(f"Skipping member {member.ID:x}, which has not started yet\n")
     return [url for member in response.members for url in member.clientURLs]
 
 
-def check_started(unstarted: set[int]) -> None:
-    """Raise CtlError if the output lacks members."""
-    if unstarted:
-        names = ", ".join(f"{number:x}" for number in sorted(unstarted))
-        raise CtlError(EXIT_ERROR, f"the result lacks the members that have not started yet: {names}")
-
-
-def _inspected(session: Session, params: Params, unstarted: set[int]) -> Sequence[str]:
+def _inspected(session: Session, params: Params) -> Sequence[str]:
     """Return the same endpoints. If the given ones have different clusters, ``--cluster`` means them all."""
+    client = session.client
     try:
-        return cluster_endpoints(session, params, unstarted)
+        return cluster_endpoints(session, params)
     except CtlError as error:
         if MIXED_CLUSTERS not in error.message:
             raise
     finally:
-        session.client.allow_mixed_clusters()
-    listed = (_listed_at(session, each, unstarted) for each in session.settings.endpoints)
+        client.allow_mixed_clusters()
+    listed = (_listed_at(session, each) for each in session.settings.endpoints)
     return [*dict.fromkeys(url for urls in listed for url in urls)]
 
 
-def _listed_at(session: Session, endpoint: str, unstarted: set[int]) -> list[str]:
+def _listed_at(session: Session, endpoint: str) -> list[str]:
     """Return the client URLs of an endpoint's cluster, or the endpoint itself, to show why it has failed."""
     try:
         response = session.call("Cluster/MemberList", pb.MemberListRequest(), pb.MemberListResponse, endpoint)
     except CallError:
         return [endpoint]
-    return _urls(response, unstarted)
+    return _urls(session, response)
 
 
 def member_list(session: Session, *, linearizable: bool = True) -> pb.MemberListResponse:
@@ -98,14 +91,12 @@ def member_list(session: Session, *, linearizable: bool = True) -> pb.MemberList
 def run_health(session: Session, words: Words, params: Params) -> None:
     """Check that each endpoint can commit a read and has no alarm."""
     printer = session.printer
-    unstarted: set[int] = set()
-    endpoints = _inspected(session, params, unstarted)
+    endpoints = _inspected(session, params)
     with ThreadPoolExecutor(_AT_ONCE) as pool:
         healths = list(pool.map(lambda endpoint: _health(session.settings, endpoint), endpoints))
     printer.health(healths)
     if any(item.error for item in healths):
         raise CtlError(EXIT_ERROR, "unhealthy cluster")
-    check_started(unstarted)
 
 
 def _health(settings: Settings, endpoint: str) -> Health:
@@ -138,8 +129,7 @@ def _alarms(client: Client) -> str:
 def run_status(session: Session, words: Words, params: Params) -> None:
     """Print each endpoint's status."""
     statuses, failed = [], False
-    unstarted: set[int] = set()
-    for endpoint in _inspected(session, params, unstarted):
+    for endpoint in _inspected(session, params):
         try:
             status = session.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse, endpoint)
             statuses.append((endpoint, status))
@@ -149,15 +139,13 @@ def run_status(session: Session, words: Words, params: Params) -> None:
     session.printer.statuses(statuses)
     if failed:
         raise CtlError(EXIT_ERROR)
-    check_started(unstarted)
 
 
 def run_hashkv(session: Session, words: Words, params: Params) -> None:
     """Print the hash of each endpoint's keys."""
     hashes, failure = [], ""
     request = pb.HashKVRequest(revision=params["rev"])
-    unstarted: set[int] = set()
-    for endpoint in _inspected(session, params, unstarted):
+    for endpoint in _inspected(session, params):
         try:
             answer = session.call("Maintenance/HashKV", request, pb.HashKVResponse, endpoint)
             hashes.append((endpoint, answer))
@@ -167,4 +155,3 @@ def run_hashkv(session: Session, words: Words, params: Params) -> None:
     session.printer.hashes(hashes)
     if failure:
         raise CtlError(EXIT_ERROR, failure)
-    check_started(unstarted)

@@ -15,6 +15,7 @@ from kvorum.config.flags import BOOL, INT, STRING, Flag
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.arguments import parse_number
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
+from kvorum.tools.ctl.as_etcdctl import Idiom, allows
 from kvorum.tools.ctl.session import Session
 
 Words = Sequence[bytes]
@@ -115,6 +116,13 @@ def key_range(words: Words, params: Params) -> tuple[bytes, bytes]:
     if params["prefix"] or params["from_key"]:
         return key or b"\x00", b"\x00"
     return key, b""
+
+
+def refuse_empty_prefix(prefix: bytes, action: str) -> None:
+    """Raise CtlError for an empty prefix, which is what an unset variable gives."""
+    if not prefix and not allows(Idiom.EMPTY_PREFIX):
+        problem = f"the prefix is empty, so this would {action} all keys"
+        raise CtlError(EXIT_BAD_ARGUMENTS, f'{problem}; to ask for that, write "" --from-key instead')
 
 
 def key_pages(
@@ -227,6 +235,8 @@ def delete_request(words: Words, params: Params) -> pb.DeleteRangeRequest:
         raise CtlError(EXIT_BAD_ARGUMENTS, _ONE_OR_TWO.format("del"))
     _no_two_ranges(params)
     key, range_end = key_range(words, params)
+    if params["prefix"]:
+        refuse_empty_prefix(words[0], "delete")
     if len(words) == 2 and not params["range"]:
         sys.stderr.write(_RANGE_WARNING.format(*map(quote, words)))
         time.sleep(_RANGE_WARNING_SECONDS)

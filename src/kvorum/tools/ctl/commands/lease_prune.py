@@ -14,7 +14,7 @@ from kvorum.client import LeaseNotFoundError
 from kvorum.config.flags import BOOL, DURATION, Flag
 from kvorum.diagnosis.leases import MIN_TTL_MINUTES, is_recent
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
@@ -36,8 +36,6 @@ def options() -> list[Flag]:
 
 def run_prune(session: Session, words: Words, params: Params) -> None:
     """Count the leases without keys, and revoke them once that is confirmed."""
-    if words:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "lease prune takes no arguments")
     form = session.require_format("simple", "json")
     client, least = session.client.for_recipes(), params["min_ttl"]
     recent: set[int] = set()

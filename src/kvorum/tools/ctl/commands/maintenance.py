@@ -20,10 +20,12 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.file_sync import sync_file, sync_name
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
+from kvorum.tools.ctl.as_etcdctl import Idiom, allows
 from kvorum.tools.ctl.client import tls_of
 from kvorum.tools.ctl.commands.endpoints import cluster_endpoints
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.pipes import is_pipe, names_stdout, open_pipe
 from kvorum.tools.ctl.session import Session
 
 _SECTOR_BYTES: Final = 512
@@ -54,28 +56,43 @@ def run_snapshot_save(session: Session, words: Words, params: Params) -> None:
             EXIT_INTERRUPTED,
             f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]",
         )
-    if params["stdout"] and sys.stdout.isatty():
+    path = "" if params["stdout"] else os.fsdecode(words[0])
+    is_stdout = params["stdout"] or names_stdout(path)
+    if is_stdout and sys.stdout.isatty():
         raise CtlError(EXIT_BAD_ARGUMENTS, "stdout is a terminal: send the snapshot to a pipe or a file")
     if not params["allow_stale"]:
         _wait_until_current(session)
-    if params["stdout"]:
+    if is_stdout:
         _fetch(session, sys.stdout.buffer, params)
+    elif is_pipe(path):
+        with open_pipe(path) as pipe:
+            _fetch(session, pipe, params)
     else:
-        _save(session, os.fsdecode(words[0]), params)
+        _save(session, path, params)
 
 
 def _wait_until_current(session: Session) -> None:
-    """Make a linearizable read, after which the member has every write that was acknowledged before it."""
+    """Make a linearizable read, after which the member has every write that was acknowledged before it.
+
+    The status needs no quorum. If even that fails, so would a stale snapshot, and its error is the cause.
+    """
+    try:
+        session.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse)
+    except CallError as error:
+        error.code = EXIT_INTERRUPTED
+        raise
     try:
         session.range(pb.RangeRequest(key=b"\0", count_only=True))
     except CallError as error:
         if error.status in (PERMISSION_DENIED, UNAUTHENTICATED, INVALID_ARGUMENT):  # a matter of the login
             raise CtlError(EXIT_INTERRUPTED, error.message) from None
-        raise CtlError(
-            EXIT_INTERRUPTED,
-            f"cannot confirm that the member has all acknowledged writes: {error.message}. Save another"
-            " member, or add --allow-stale to save the data that this one has",
-        ) from None
+        if cause := session.client.unreachable():  # the member has stopped meanwhile
+            raise CtlError(EXIT_INTERRUPTED, error.message + cause) from None
+        problem = f"cannot confirm that the member has all acknowledged writes: {error.message}"
+        if not allows(Idiom.STALE_SNAPSHOT):
+            advice = "Save another member, or add --allow-stale to save the data that this one has"
+            raise CtlError(EXIT_INTERRUPTED, f"{problem}. {advice}") from None
+        session.streams.error(f"Warning: {problem}. Saving the data that it has.\n")
 
 
 def _remove_abandoned(folder: Path) -> None:
@@ -100,7 +117,7 @@ def _lock(file: BinaryIO) -> None:
 def _save(session: Session, path: str, params: Params) -> None:
     """Write the snapshot to a file of its own, which gets the name only when it is complete."""
     if os.path.exists(path) and not (os.path.isfile(path) or os.path.isdir(path)):
-        raise CtlError(EXIT_BAD_ARGUMENTS, f"{path} is not a regular file; write to a pipe with --stdout")
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"{path} is not a regular file or a pipe")
     part = f"{path}.{secrets.token_hex(4)}{_PART}"  # two runs may overlap
     _remove_abandoned(Path(path).parent)
     try:
@@ -188,14 +205,12 @@ def _private(path: str, flags: int) -> int:
 
 def run_alarm_list(session: Session, words: Words, params: Params) -> None:
     """Print the active alarms."""
-    _no_words(words, "list")
     request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
     session.printer.answer(session.call("Maintenance/Alarm", request, pb.AlarmResponse))
 
 
 def run_alarm_disarm(session: Session, words: Words, params: Params) -> None:
     """Disarm all alarms, and print them."""
-    _no_words(words, "disarm")
     raised = session.call("Maintenance/Alarm", pb.AlarmRequest(action=pb.AlarmRequest.GET), pb.AlarmResponse)
     answer = pb.AlarmResponse()
     for alarm in raised.alarms:
@@ -205,11 +220,6 @@ def run_alarm_disarm(session: Session, words: Words, params: Params) -> None:
         disarmed = session.call("Maintenance/Alarm", request, pb.AlarmResponse)
         answer.alarms.extend(disarmed.alarms)
     session.printer.answer(answer)
-
-
-def _no_words(words: Words, name: str) -> None:
-    if words:
-        raise CtlError(EXIT_BAD_ARGUMENTS, f"alarm {name} command accepts no arguments")
 
 
 def run_defrag(session: Session, words: Words, params: Params) -> None:
@@ -252,8 +262,6 @@ def run_downgrade_cancel(session: Session, words: Words, params: Params) -> None
 def _target(words: Words) -> str:
     if not words:
         raise CtlError(EXIT_BAD_ARGUMENTS, "TARGET_VERSION not provided")
-    if len(words) > 1:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "too many arguments")
     if not words[0]:
         raise CtlError(EXIT_BAD_ARGUMENTS, "target version not provided")
     return os.fsdecode(words[0])

@@ -51,13 +51,9 @@ def list_options() -> list[Flag]:
 
 def run_add(session: Session, words: Words, params: Params) -> None:
     """Add a member, and print the settings to start it with."""
-    texts = [word.decode("utf-8", "surrogateescape") for word in words]
-    if not texts:
+    if not words:
         raise CtlError(EXIT_BAD_ARGUMENTS, "member name not provided")
-    if len(texts) > 1:
-        hints = [f", did you mean --peer-urls={text}" for text in texts if text.lower().startswith("http")]
-        raise CtlError(EXIT_BAD_ARGUMENTS, "too many arguments" + "".join(hints))
-    (name,) = texts
+    name = words[0].decode("utf-8", "surrogateescape")
     if problem := member_name_problem(name):  # the cluster learns the name only when the member starts
         session.streams.error(f"Warning: {problem}; start the member with another name\n")
     urls = _peer_urls(params)

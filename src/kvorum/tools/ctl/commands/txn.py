@@ -8,7 +8,6 @@ Input that ends before the last empty line may have been cut off, and is refused
 """
 
 import codecs
-import re
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -18,13 +17,13 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.arguments import CommandNode, find_command, parse, values_of
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_INVALID_INPUT, CtlError
 from kvorum.tools.ctl.commands import keys
+from kvorum.tools.ctl.line_words import QUOTING, split_words
 from kvorum.tools.ctl.session import Session
 
 ReadLine = Callable[[], bytes]
 
 _COMPARES, _SUCCESS, _FAILURE = range(3)
 _BLOCKS: Final = ("conditions", "success requests", "failure requests")
-_WORDS: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|[^'"\s]\S*[^'"\s]?""", re.ASCII)
 _RESULTS: Final = {
     "=": pb.Compare.EQUAL,
     "!=": pb.Compare.NOT_EQUAL,
@@ -133,11 +132,14 @@ def _scan(line: str, target: str, rest: str) -> tuple[str, str, str]:
         if rest[1:2] not in (" ", "\t"):
             raise GoSyntaxError(line)
         found[1], _, rest = rest[1:].lstrip(" \t").partition(" ")
-        found[2], _ = unquote(rest.lstrip(" \t"))
+        rest = rest.lstrip(" \t")
+        found[2], end = unquote(rest)
     except GoSyntaxError:
         key, result, value = found
         got = f"{target}({quote(key)}) {result} {quote(value)}"
         raise CtlError(EXIT_INVALID_INPUT, f"malformed comparison: {line}; got {got}") from None
+    if rest[end:]:
+        raise CtlError(EXIT_INVALID_INPUT, f"malformed comparison: {line} (text after the value); {QUOTING}")
     return found[0], found[1], found[2]
 
 
@@ -153,22 +155,6 @@ def _number(line: str, text: str, base: int) -> int:
     raise CtlError(EXIT_INVALID_INPUT, f"invalid txn compare request: {line}")
 
 
-def split_words(line: str) -> list[str]:
-    """Split a line into words; quoted words may contain spaces. Raises CtlError for an invalid quotation."""
-    words = []
-    for word in _WORDS.findall(line):
-        if word[0] == "'":
-            words.append(word[1:-1])
-        elif word[0] == '"':
-            try:
-                words.append(unquote(word)[0])
-            except GoSyntaxError:
-                raise CtlError(EXIT_INVALID_INPUT, "invalid syntax") from None
-        else:
-            words.append(word)
-    return words
-
-
 def _no_value() -> bytes:
     return b""  # standard input contains the transaction, so no value can be read from it
 
@@ -177,9 +163,9 @@ _OPERATIONS: Final = CommandNode(
     "txn",
     list,
     [
-        CommandNode("get", keys.get_options),
-        CommandNode("put", keys.put_options),
-        CommandNode("del", keys.del_options),
+        CommandNode("get", keys.get_options, words="KEY [RANGE_END]"),
+        CommandNode("put", keys.put_options, words="KEY VALUE"),
+        CommandNode("del", keys.del_options, words="KEY [RANGE_END]"),
     ],
 )
 
@@ -193,8 +179,9 @@ def parse_operation(line: str) -> pb.RequestOp:
         command, path, rest = find_command(words, _OPERATIONS, "txn")
         parsed = parse(rest, command)
         params = values_of(parsed.flags, command.options)
-    except CtlError:
-        raise CtlError(EXIT_INVALID_INPUT, f"invalid txn request: {line}") from None
+    except CtlError as error:
+        cause = f" ({error.message})" if error.code == EXIT_BAD_ARGUMENTS else ""
+        raise CtlError(EXIT_INVALID_INPUT, f"invalid txn request: {line}{cause}") from None
     raw = [_bytes(word) for word in parsed.words]
     if parsed.help:
         path = []
@@ -209,9 +196,8 @@ def parse_operation(line: str) -> pb.RequestOp:
 
 def run_txn(session: Session, words: keys.Words, params: keys.Params) -> None:
     """Read a transaction, commit it and print the result."""
-    if words:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "txn command does not accept argument")
     printer = session.printer
+    session.ask_password_before_data()
 
     def prompt(text: str) -> None:
         if params["interactive"]:

@@ -4,6 +4,7 @@ Source of behaviour: etcdctl ``command/user_command.go``, ``role_command.go``, `
 ``printer_simple.go``.
 """
 
+import secrets
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
@@ -12,13 +13,13 @@ from google.protobuf.message import Message
 
 from kvorum.base.key_range import prefix_end
 from kvorum.config.flags import BOOL, STRING, Flag
-from kvorum.errors import ERR_ROLE_ALREADY_EXIST, ERR_ROOT_ROLE_NOT_EXIST
+from kvorum.errors import ERR_AUTH_FAILED, ERR_ROLE_ALREADY_EXIST, ERR_ROOT_ROLE_NOT_EXIST
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, UserAddOptions
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
-from kvorum.tools.ctl.commands.keys import Params, Words
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+from kvorum.tools.ctl.client import Client
+from kvorum.tools.ctl.commands.keys import Params, Words, refuse_empty_prefix
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.passwords import new_password
 from kvorum.tools.ctl.session import Session
 
 R = TypeVar("R", bound=Message)
@@ -27,6 +28,11 @@ _ROOT: Final = "root"
 _V2_STAYS_OPEN: Final = (
     "Warning: the v2 API still accepts requests without credentials, because the member runs with --enable-v2"
     " or ETCD_ENABLE_V2. Remove that setting, or enable the authentication of the v2 API.\n"
+)
+_NOTHING_TO_COMPARE: Final = "password was given for no password user"
+_ROOT_IS_KEPT: Final = (
+    "the user root exists with another password, so authentication stays disabled; give that password, or"
+    " change it with `user passwd root`"
 )
 _NO_END: Final = b"\0"
 
@@ -60,7 +66,7 @@ def permission_options() -> list[Flag]:
 
 def enable_options() -> list[Flag]:
     """Return the flags of ``auth enable``."""
-    text = "if authentication is disabled, first recreate root with the password of --user root (Kvorum only)"
+    text = "first give root the password of --user root, unless it has a password (Kvorum only)"
     return [Flag("create-root", BOOL, "false", text)]
 
 
@@ -71,6 +77,8 @@ def run_user_add(session: Session, words: Words, params: Params) -> None:
     """Add a user."""
     (name,) = _texts(words, 1, "user add command requires user name as its argument")
     password = ""
+    if params["no_password"] and params["new_user_password"]:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--no-password and --new-user-password are mutually exclusive")
     if not params["no_password"]:
         if params["new_user_password"]:
             password = params["new_user_password"]
@@ -79,7 +87,7 @@ def run_user_add(session: Session, words: Words, params: Params) -> None:
             if not name:
                 raise CtlError(EXIT_BAD_ARGUMENTS, "empty user name is not allowed")
         else:
-            password = new_password(name, interactive=params["interactive"])
+            password = session.streams.passwords.new(name, interactive=params["interactive"])
         _refuse_empty(password)
     options = UserAddOptions(no_password=params["no_password"])
     request = pb.AuthUserAddRequest(name=name, password=password, options=options)
@@ -108,7 +116,6 @@ def run_user_get(session: Session, words: Words, params: Params) -> None:
 
 def run_user_list(session: Session, words: Words, params: Params) -> None:
     """Print the names of all users."""
-    _texts(words, 0, "user list command requires no arguments")
     found = session.call("Auth/UserList", pb.AuthUserListRequest(), pb.AuthUserListResponse)
     session.show(found, found.users)
 
@@ -116,7 +123,7 @@ def run_user_list(session: Session, words: Words, params: Params) -> None:
 def run_user_password(session: Session, words: Words, params: Params) -> None:
     """Change a user's password."""
     (name,) = _texts(words, 1, "user passwd command requires user name as its argument")
-    password = new_password(name, interactive=params["interactive"])
+    password = session.streams.passwords.new(name, interactive=params["interactive"])
     _refuse_empty(password)
     request = pb.AuthUserChangePasswordRequest(name=name, password=password)
     _change(session, "UserChangePassword", request, pb.AuthUserChangePasswordResponse, "Password updated")
@@ -170,7 +177,6 @@ def run_role_get(session: Session, words: Words, params: Params) -> None:
 
 def run_role_list(session: Session, words: Words, params: Params) -> None:
     """Print the names of all roles."""
-    _texts(words, 0, "role list command requires no arguments")
     found = session.call("Auth/RoleList", pb.AuthRoleListRequest(), pb.AuthRoleListResponse)
     session.show(found, found.roles)
 
@@ -186,6 +192,8 @@ def run_role_grant_permission(session: Session, words: Words, params: Params) ->
     if kind.upper() not in Permission.Type.keys():  # noqa: SIM118 - this is no dict
         raise CtlError(EXIT_BAD_ARGUMENTS, f"invalid permission type: {kind}")
     key, end = _keys_of(words[2:], params)
+    if params["prefix"]:
+        refuse_empty_prefix(words[2], "grant")
     permission = Permission(permType=kind.upper(), key=key, range_end=end)
     request = pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
     _change(
@@ -214,6 +222,8 @@ def _keys_of(words: Words, params: Params) -> tuple[bytes, bytes]:
     if prefix and from_key and (len(words) == 1 or not key):
         raise CtlError(EXIT_BAD_ARGUMENTS, "--from-key and --prefix flags are mutually exclusive")
     if not key:  # permissions have no empty key
+        if any(words[1:]):
+            raise CtlError(EXIT_BAD_ARGUMENTS, 'the key before endkey is empty; "" --from-key means all keys')
         return b"\0", _NO_END if prefix or from_key else b""
     if len(words) == 1:
         return key, _prefix_end(key) if prefix else _NO_END if from_key else b""
@@ -259,7 +269,6 @@ def _range(key: bytes, end: bytes) -> str:
 
 def run_auth_enable(session: Session, words: Words, params: Params) -> None:
     """Enable the check of permissions. Create the role of the user ``root`` if it is missing."""
-    _texts(words, 0, "auth enable command does not accept any arguments")
     if params["create_root"]:
         _create_root(session)
     is_v2_open = _v2_ignores_auth(session)  # afterwards, this caller may lack the permission to ask
@@ -268,7 +277,7 @@ def run_auth_enable(session: Session, words: Words, params: Params) -> None:
     except CallError as error:
         if error.message != ERR_ROOT_ROLE_NOT_EXIST.message:
             raise
-        _grant_root(session)
+        _grant_root(session, _ROOT)
         session.call("Auth/AuthEnable", pb.AuthEnableRequest(), pb.AuthEnableResponse)
     session.printer.line("Authentication Enabled")
     if is_v2_open:
@@ -285,21 +294,58 @@ def _create_root(session: Session) -> None:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--create-root needs --user root and a password that is not empty")
     if session.call("Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse).enabled:
         return
-    if _ROOT in session.call("Auth/UserList", pb.AuthUserListRequest(), pb.AuthUserListResponse).users:
-        # A user that was added with --no-password would ignore a new password.
-        session.call("Auth/UserDelete", pb.AuthUserDeleteRequest(name=_ROOT), pb.AuthUserDeleteResponse)
-    request = pb.AuthUserAddRequest(name=_ROOT, password=password, options=UserAddOptions())
+    exists = _ROOT in session.call("Auth/UserList", pb.AuthUserListRequest(), pb.AuthUserListResponse).users
+    if exists and _try_root(session, password):
+        return
+    session.streams.passwords.confirm(_ROOT, password)
+    if exists:
+        _delete_user(session, _ROOT)  # a user that was added with --no-password cannot get one
+    _add_admin(session, _ROOT, password)
+
+
+def _try_root(session: Session, password: str) -> bool:
+    """Enable authentication if root has this password. Return False if it has none, or raise CtlError.
+
+    Members check a password only while authentication is enabled. So a temporary user with the role root,
+    whose password only this process knows, disables it again after a failure.
+    """
+    name, secret = f"create-root-{secrets.token_hex(4)}", secrets.token_hex(16)
+    _add_admin(session, name, secret)
+    with Client(session.settings._replace(user=name, password=secret)) as admin:
+        try:
+            _grant_root(session, _ROOT)
+            session.call("Auth/AuthEnable", pb.AuthEnableRequest(), pb.AuthEnableResponse)
+            request = pb.AuthenticateRequest(name=_ROOT, password=password)
+            admin.call("Auth/Authenticate", request, pb.AuthenticateResponse)
+        except CallError as error:
+            if error.details != ERR_AUTH_FAILED.message and _NOTHING_TO_COMPARE not in error.details:
+                raise
+            admin.call("Auth/AuthDisable", pb.AuthDisableRequest(), pb.AuthDisableResponse)
+            if _NOTHING_TO_COMPARE in error.details:
+                return False
+            raise CtlError(EXIT_ERROR, _ROOT_IS_KEPT) from None
+        finally:
+            _delete_user(admin, name)
+    return True
+
+
+def _add_admin(session: Session, name: str, password: str) -> None:
+    request = pb.AuthUserAddRequest(name=name, password=password, options=UserAddOptions())
     session.call("Auth/UserAdd", request, pb.AuthUserAddResponse)
-    _grant_root(session)
+    _grant_root(session, name)
 
 
-def _grant_root(session: Session) -> None:
+def _delete_user(caller: Session | Client, name: str) -> None:
+    caller.call("Auth/UserDelete", pb.AuthUserDeleteRequest(name=name), pb.AuthUserDeleteResponse)
+
+
+def _grant_root(session: Session, user: str) -> None:
     try:
         session.call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=_ROOT), pb.AuthRoleAddResponse)
     except CallError as error:
         if error.message != ERR_ROLE_ALREADY_EXIST.message:
             raise
-    request = pb.AuthUserGrantRoleRequest(user=_ROOT, role=_ROOT)
+    request = pb.AuthUserGrantRoleRequest(user=user, role=_ROOT)
     session.call("Auth/UserGrantRole", request, pb.AuthUserGrantRoleResponse)
 
 
@@ -314,14 +360,12 @@ def _v2_ignores_auth(session: Session) -> bool:
 
 def run_auth_disable(session: Session, words: Words, params: Params) -> None:
     """Disable the check of permissions."""
-    _texts(words, 0, "auth disable command does not accept any arguments")
     session.call("Auth/AuthDisable", pb.AuthDisableRequest(), pb.AuthDisableResponse)
     session.printer.line("Authentication Disabled")
 
 
 def run_auth_status(session: Session, words: Words, params: Params) -> None:
     """Print whether permissions are checked."""
-    _texts(words, 0, "auth status command does not accept any arguments")
     found = session.call("Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse)
     enabled = "true" if found.enabled else "false"
     session.show(found, [f"Authentication Status: {enabled}", f"AuthRevision: {found.authRevision}"])

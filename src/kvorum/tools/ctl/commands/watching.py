@@ -5,7 +5,6 @@ A broken stream is reopened at any endpoint, and continues where it ended. Sourc
 """
 
 import os
-import shlex
 import sys
 import threading
 from collections.abc import Sequence
@@ -28,6 +27,7 @@ from kvorum.tools.cli.errors import (
 from kvorum.tools.ctl.child import run_child
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.line_words import split_words
 from kvorum.tools.ctl.response_format import enum_name
 from kvorum.tools.ctl.session import Session
 
@@ -56,10 +56,14 @@ def run_watch(session: Session, words: Words, params: Params) -> None:
     if environment[1] and not environment[0]:
         told = quote(os.environ[_RANGE_END])
         raise CtlError(EXIT_BAD_ARGUMENTS, f"{_KEY} is empty but got {_RANGE_END}={told}")
+    environment = [part for part in environment if part]
     if params["interactive"]:
-        _interactive(session)
+        if any(words) or any(value for name, value in params.items() if name != "interactive"):
+            problem = "watch --interactive reads keys, flags and commands only from its input"
+            raise CtlError(EXIT_BAD_ARGUMENTS, f"{problem}, in lines such as: watch KEY --prefix")
+        _interactive(session, environment)
         return
-    keys, command = _split(words, session.before_dashes, [part for part in environment if part])
+    keys, command = _split(words, session.before_dashes, environment)
     print_watch(session, session.client.watch(_request(keys, params)), command)
     raise CtlError(EXIT_INTERRUPTED, "watch is canceled by the server")
 
@@ -83,7 +87,7 @@ def _request(keys: Words, params: Params) -> pb.WatchCreateRequest:
     if not keys:
         raise CtlError(EXIT_BAD_ARGUMENTS, _BAD_NUMBER)
     key, range_end = keys[0], b""
-    if len(keys) == 2:
+    if len(keys) > 1:
         if params["prefix"]:
             raise CtlError(EXIT_BAD_ARGUMENTS, "`range_end` and `--prefix` are mutually exclusive")
         range_end = keys[1]
@@ -133,10 +137,10 @@ def _reason(response: pb.WatchResponse) -> str:
     return response.cancel_reason or "etcdserver: mvcc: required revision is a future revision"
 
 
-def _interactive(session: Session) -> None:
+def _interactive(session: Session, environment: Words) -> None:
     """Run ``watch ...`` and ``progress`` commands from stdin until it ends."""
     watches: list[ResponseWatch] = []
-    command = CommandNode("watch", watch_options)
+    session.ask_password_before_data()
     while True:
         line = session.streams.read_line()
         if not line.endswith(b"\n"):
@@ -145,25 +149,26 @@ def _interactive(session: Session) -> None:
             raise CtlError(EXIT_INVALID_INPUT, f"error reading watch request line: {problem}")
         text = os.fsdecode(line[:-1])
         try:
-            words = shlex.split(text)
-        except ValueError as error:
+            words = split_words(text)
+        except CtlError as error:
             session.streams.error(f"Invalid command: {text} ({error})\n")
             continue
         if not words:
             session.streams.error(f"Invalid command: {text} (watch and progress supported)\n")
-        elif words[0] == "progress":
+        elif words == ["progress"]:
             for watch in watches:
                 session.client.run(watch.ask_progress())
         elif words[0] != "watch":
             session.streams.error(f"Invalid command {text} (only support watch)\n")
         else:
-            watches.append(_begin(session, words[1:], command))
+            watches.append(_begin(session, words[1:], environment))
 
 
-def _begin(session: Session, words: Sequence[str], command: CommandNode) -> "ResponseWatch":
+def _begin(session: Session, words: Sequence[str], environment: Words) -> "ResponseWatch":
+    command = CommandNode("watch", watch_options, words="[KEY] [RANGE_END] [-- COMMAND]")
     line = parse(words, command)
     raw = [os.fsencode(word) for word in line.words]
-    keys, executed = _split(raw, line.before_dashes, ())
+    keys, executed = _split(raw, line.before_dashes, () if raw[: line.before_dashes] else environment)
     watch = session.client.watch(_request(keys, values_of(line.flags, command.options)))
 
     def follow() -> None:

@@ -11,17 +11,25 @@ Source of behaviour: etcdctl ``command/make_mirror_command.go``, ``client/v3/mir
 
 import math
 import os
+import secrets
 import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeVar, final
 
-from kvorum.base.golang import quote
+from kvorum.base.golang import MAX_INT64, quote
 from kvorum.base.key_range import prefix_end
 from kvorum.client.transport.ends import is_from_learner, is_unavailable
 from kvorum.config.flags import BOOL, INT, STRING, UINT, Flag
-from kvorum.errors import ERR_COMPACTED, ERR_TOO_MANY_OPS, OUT_OF_RANGE, PERMISSION_DENIED, UNIMPLEMENTED
+from kvorum.errors import (
+    ERR_COMPACTED,
+    ERR_LEASE_NOT_FOUND,
+    ERR_TOO_MANY_OPS,
+    OUT_OF_RANGE,
+    PERMISSION_DENIED,
+    UNIMPLEMENTED,
+)
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
@@ -29,7 +37,6 @@ from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.client import Client
 from kvorum.tools.ctl.commands.keys import Params, Words, key_pages
 from kvorum.tools.ctl.errors import CallError
-from kvorum.tools.ctl.passwords import login
 from kvorum.tools.ctl.session import Session
 
 Q = TypeVar("Q")
@@ -46,6 +53,8 @@ _IDLE_SECONDS: Final = 5.0
 _CHECK_SECONDS: Final = 1.0
 """How often a busy one does. A restore takes longer."""
 _CHECKED_KEYS: Final = 4
+_PROOF_SECONDS: Final = 60
+"""The TTL of the lease that shows whether both clusters are one."""
 _COPY_AGAIN: Final = "to make the destination equal again, restart with --extra-keys=delete and without --rev"
 WITHOUT_V2: Final = Flag("without-v2", BOOL, "false", "copy all v3 keys although v2 keys are left out")
 
@@ -85,6 +94,10 @@ def run_mirror(session: Session, words: Words, params: Params) -> None:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--extra-keys takes delete or keep")
     if params["extra_keys"] == "delete" and params["rev"] > 1:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--extra-keys=delete needs a full copy: leave out --rev")
+    if params["extra_keys"] == "delete" and "prefix" in session.given and not params["prefix"]:
+        problem = "--prefix is empty, so --extra-keys=delete would apply to all keys"
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"{problem}; to ask for that, leave out --prefix")
+    login = session.streams.passwords.login
     user, password = login(params["dest_user"], params["dest_password"], "Destination Password: ")
     settings = session.settings._replace(
         endpoints=(os.fsdecode(words[0]),),
@@ -134,6 +147,17 @@ def count_v2_keys(client: Client) -> int:
             return 0
         raise
     return sum(one.records for one in vitals.other_data if one.kind == other_data.V2_KEYS)
+
+
+def _revoke(client: Client, lease_id: int) -> bool:
+    """Revoke a lease, and return whether the cluster had it. Raises CallError."""
+    try:
+        client.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=lease_id), pb.LeaseRevokeResponse)
+    except CallError as error:
+        if ERR_LEASE_NOT_FOUND.message not in error.details:
+            raise
+        return False
+    return True
 
 
 class Copy:
@@ -232,6 +256,14 @@ class _Mirror(Copy):
     def run(self, first_revision: int, *, without_v2: bool) -> None:
         """Copy the present keys unless a revision is given, and then all changes."""
         source = self._read_source(pb.RangeRequest(key=self._prefix or b"\0", count_only=True)).header
+        overlaps = self._prefix.startswith(self._new_prefix) or self._new_prefix.startswith(self._prefix)
+        if overlaps and self._patiently(self._is_one_cluster, source.cluster_id):
+            raise CtlError(
+                EXIT_ERROR,
+                "the source and the destination are the same cluster, so the mirror would copy its own writes"
+                " without end; check --endpoints, or choose a --dest-prefix that does not overlap --prefix;"
+                " no keys were written",
+            )
         if first_revision > source.revision + 1:
             problem = f"the source has only reached revision {source.revision}, as after a restore"
             raise CtlError(EXIT_ERROR, f"{problem}; {_COPY_AGAIN}")
@@ -244,13 +276,26 @@ class _Mirror(Copy):
             first_revision = source.revision + 1
         self._follow(first_revision)
 
+    def _is_one_cluster(self, source_id: int) -> bool:
+        """Return whether the source can revoke a lease that the destination has just granted.
+
+        Separate clusters can have the same IDs, and one cluster has many addresses. A lease without keys
+        changes no revision, and its revocation goes through the log, so a member that lags cannot miss it.
+        """
+        while True:
+            request = pb.LeaseGrantRequest(ID=1 + secrets.randbelow(MAX_INT64), TTL=_PROOF_SECONDS)
+            granted = self._destination.call("Lease/LeaseGrant", request, pb.LeaseGrantResponse)
+            if granted.header.cluster_id == source_id and _revoke(self._session.client, request.ID):
+                return True
+            if _revoke(self._destination, request.ID):  # otherwise it has expired, and proves nothing
+                return False
+
     def _remove_extra_keys(self, source: pb.ResponseHeader) -> None:
         """Delete the keys that only the destination has, if the user has asked for that."""
         extra: set[bytes] = set()
         read = partial(self._patiently, self._read_destination)
         for page in key_pages(read, self._new_prefix, keys_only=True):
             extra.update(pair.key for pair in page.kvs)
-            may_be_source = page.header.cluster_id == source.cluster_id
         if not (count := len(extra)):
             return
         for page in key_pages(self._read_source, self._prefix, source.revision, keys_only=True):
@@ -261,10 +306,6 @@ class _Mirror(Copy):
                 f"the destination has keys that the source lacks or has deleted ({len(extra)}, such as"
                 f" {quote(min(extra))}); add --extra-keys=delete or --extra-keys=keep; no keys were written",
             )
-        is_nested = self._prefix != self._new_prefix and any(key.startswith(self._prefix) for key in extra)
-        if may_be_source and is_nested:
-            problem = "both clusters have the same ID, so --extra-keys=delete might delete the source's keys"
-            raise CtlError(EXIT_ERROR, f"{problem}; choose a --dest-prefix that does not overlap --prefix")
         if 2 * len(extra) > count:
             raise CtlError(
                 EXIT_ERROR,

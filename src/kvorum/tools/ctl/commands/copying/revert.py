@@ -13,7 +13,7 @@ from typing import Final
 
 from kvorum.base.go_json import json_text
 from kvorum.base.golang import quote
-from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValue, prefix
+from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValue, from_key, prefix
 from kvorum.client.results import key_value
 from kvorum.config.flags import BOOL, INT, LIST, STRING, Flag
 from kvorum.diagnosis import replay, times
@@ -31,7 +31,7 @@ from kvorum.tools.ctl.commands.copying.revert_plan import (
     differences,
     temporary_differences,
 )
-from kvorum.tools.ctl.commands.keys import Params, Words
+from kvorum.tools.ctl.commands.keys import Params, Words, refuse_empty_prefix
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.response_format import lease_id
 from kvorum.tools.ctl.session import Session
@@ -56,6 +56,7 @@ def revert_options() -> list[Flag]:
         Flag("to-time", STRING, "", "revert to this time, such as '2026-12-29 10:15' or '10 minutes ago'"),
         Flag("archive-url", STRING, "", "read the old keys from this archive, also past a compaction"),
         Flag("archive-identity", LIST, "", "files with age secret keys, for an encrypted archive"),
+        Flag("from-key", BOOL, "false", 'revert this key and all after it; with "", all keys'),
         Flag("yes", BOOL, "false", "write the changes without confirmation", short="y"),
         Flag("dry-run", BOOL, "false", "only show what differs"),
         Flag("restore-expired", BOOL, "false", "also restore keys whose lease is gone; they never expire"),
@@ -65,6 +66,7 @@ def revert_options() -> list[Flag]:
 def run_revert(session: Session, words: Words, params: Params) -> None:
     """Show what differs, and write the old keys once that is confirmed."""
     _check(words, params)
+    keys, kind = (from_key(words[0]), "Keys from") if params["from_key"] else (prefix(words[0]), "Prefix")
     params = {**params, "time_ms": _parsed(params["to_time"]) if params["to_time"] else 0}
     form = session.require_format("simple", "json")
     asks = not params["yes"] and not params["dry_run"] and sys.stdin.isatty()
@@ -79,11 +81,9 @@ def run_revert(session: Session, words: Words, params: Params) -> None:
         own_limit = session.settings.max_request_bytes
         revert = Revert(session.client, planned, skipped, own_limit, params["restore_expired"])
         if params["time_ms"] and not params["archive_url"]:
-            params["to_revision"] = _revision_at(
-                session, prefix(words[0]), params["to_time"], params["time_ms"]
-            )
-        old, present = _compare(session, revert, prefix(words[0]), params)
-        say(f"Prefix {quote(words[0])} at revision {present}, compared with revision {old}.")
+            params["to_revision"] = _revision_at(session, keys, params["to_time"], params["time_ms"])
+        old, present = _compare(session, revert, keys, params)
+        say(f"{kind} {quote(words[0])} at revision {present}, compared with revision {old}.")
         _show_preview(revert, say)
         try:
             if planned and not params["dry_run"]:
@@ -99,13 +99,15 @@ def run_revert(session: Session, words: Words, params: Params) -> None:
 def _check(words: Words, params: Params) -> None:
     problem = ""
     if len(words) != 1:
-        problem = 'revert takes one prefix; "" means all keys'
+        problem = 'revert takes one prefix; "" --from-key means all keys'
     elif params["to_revision"] < 0:
         problem = "--to-revision must be 1 or more"
     elif bool(params["to_revision"]) == bool(params["to_time"]):
         problem = "revert needs either --to-revision or --to-time"
     if problem:
         raise CtlError(EXIT_BAD_ARGUMENTS, problem)
+    if params["yes"] and not params["dry_run"] and not params["from_key"]:  # nobody sees the preview first
+        refuse_empty_prefix(words[0], "revert")
 
 
 def _parsed(text: str) -> int:

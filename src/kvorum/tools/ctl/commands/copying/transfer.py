@@ -27,6 +27,7 @@ from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.commands.copying.mirror import MOST_OPERATIONS, WITHOUT_V2, Copy, refuse_v2_keys
 from kvorum.tools.ctl.commands.keys import Params, Words, key_pages
 from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.pipes import is_pipe, names_stdout, open_pipe
 from kvorum.tools.ctl.session import Session
 
 _AT_ONCE: Final = 1000
@@ -82,19 +83,24 @@ def diff_options() -> list[Flag]:
 def run_export(session: Session, words: Words, params: Params) -> None:
     """Print the keys with a prefix, all at one revision."""
     lines = _exported_lines(session, _prefix(words), params)
-    if params["output"]:
-        _save(lines, params["output"])
-    else:
+    path = params["output"]
+    if not path or names_stdout(path):
         for line in lines:
             session.printer.line(line)
+    elif is_pipe(path):
+        with open_pipe(path) as pipe:
+            pipe.writelines(f"{line}\n".encode() for line in lines)
+    else:
+        _save(lines, path)
 
 
 def _exported_lines(session: Session, start: bytes, params: Params) -> Iterator[str]:
+    client = session.client  # it may ask for a password, which the progress would hide
     total, is_hidden = 0, not params["output"] and session.streams.columns() > 0
     with ProgressLine("Exporting keys", is_hidden=is_hidden) as progress:
         for page in key_pages(session.range, start, _revision(params, "rev")):
             if not total and not start and not params["without_v2"]:
-                refuse_v2_keys(session.client)
+                refuse_v2_keys(client)
             progress.total = total = total or page.count
             yield from (exported_line(pair, total, is_text=params["text"]) for pair in page.kvs)
             progress.add(len(page.kvs))
@@ -106,7 +112,7 @@ def _save(lines: Iterator[str], name: str) -> None:
     """Write to a file of its own, because two runs may overlap. It gets the name only when it is complete."""
     path, part = os.path.realpath(name), ""
     if os.path.exists(path) and not os.path.isfile(path):
-        raise CtlError(EXIT_BAD_ARGUMENTS, f"--output {name} is not a regular file")
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"--output {name} is not a regular file or a pipe")
     try:
         descriptor, part = tempfile.mkstemp(".part", f"{os.path.basename(path)}.", os.path.dirname(path))
         with open(descriptor, "wb") as file:
@@ -138,8 +144,6 @@ def _read_keys(session: Session, params: Params) -> KeyFile:
 
 def run_import(session: Session, words: Words, params: Params) -> None:
     """Check all keys on stdin, then put them."""
-    if words:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "import reads stdin and takes no arguments")
     keys = _read_keys(session, params)
     patience_seconds = _IMPORT_TIMEOUTS * session.settings.command_timeout.seconds
     copy = Copy(session, session.client, b"", b"", MOST_OPERATIONS, patience_seconds)
@@ -282,6 +286,4 @@ def _revision(params: Params, name: str) -> int:
 
 
 def _prefix(words: Words) -> bytes:
-    if len(words) > 1:
-        raise CtlError(EXIT_BAD_ARGUMENTS, f"more than one prefix: {' '.join(map(os.fsdecode, words))}")
     return words[0] if words else b""

@@ -37,8 +37,6 @@ def audit_options() -> list[Flag]:
 def run_audit(session: Session, words: Words, params: Params) -> None:
     """Print the lines, newest first, and name the members whose lines may be missing."""
     form = session.require_format("simple", "json")
-    if len(words) > 1:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "audit takes one key at most")
     if not 1 <= params["limit"] <= AUDIT_SEARCH_LINES:
         raise CtlError(EXIT_BAD_ARGUMENTS, f"--limit must be from 1 to {AUDIT_SEARCH_LINES}")
     since_ms = _since_ms(params["since"].strip())

@@ -19,8 +19,6 @@ from kvorum.tools.ctl.settings import Settings
 
 def run_doctor(session: Session, words: Words, params: Params) -> None:
     """Print the report. The exit status is 1 if something needs action now."""
-    if words:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "doctor takes no arguments")
     form, settings = session.require_format("simple", "json"), session.settings
     client = session.client
     if not client.addresses:

@@ -6,11 +6,11 @@ from typing import Any, Final
 from kvorum.diagnosis.doctor.findings import printable
 from kvorum.errors import UNIMPLEMENTED
 from kvorum.proto.scrub_pb2 import ScrubRequest, ScrubResponse
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.ctl.client import Client
-from kvorum.tools.ctl.commands.endpoints import check_started, cluster_endpoints
+from kvorum.tools.ctl.commands.endpoints import cluster_endpoints
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
@@ -21,11 +21,8 @@ _COLUMNS: Final = ("endpoint", "name", "result", "records", "log_files", "equal_
 
 def run_scrub(session: Session, words: Words, params: Params) -> None:
     """Scrub each endpoint. The exit status is 1 unless all are found intact."""
-    if words:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "scrub takes no arguments")
     form, printer = session.require_format("simple", "table", "json"), session.printer
-    unstarted: set[int] = set()
-    results = [_scrub(session, endpoint) for endpoint in cluster_endpoints(session, params, unstarted)]
+    results = [_scrub(session, endpoint) for endpoint in cluster_endpoints(session, params)]
     if form == "json":
         printer.line(json.dumps(results))
     else:
@@ -40,7 +37,6 @@ def run_scrub(session: Session, words: Words, params: Params) -> None:
         raise CtlError(EXIT_ERROR, "the scrub has found damage; kvorumctl doctor says what to do")
     if any(one["failures"] for one in results):
         raise CtlError(EXIT_ERROR, "the scrub is incomplete")
-    check_started(unstarted)
 
 
 def _scrub(session: Session, endpoint: str) -> dict[str, Any]:

@@ -19,8 +19,8 @@ def slow_options() -> list[Flag]:
 
 def run_slow(session: Session, words: Words, params: Params) -> None:
     """Print the newest slow requests, each with the time of its steps."""
-    if words or params["limit"] < 0:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "slow takes no arguments, and --limit must be 0 or more")
+    if params["limit"] < 0:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--limit must be 0 or more")
     form = session.require_format("simple", "table", "json")
     client = session.client
     found = client.run(slow_requests(client.for_recipes(), client.locate()))

@@ -135,8 +135,6 @@ def _print_space(space: Space, others: Sequence[other_data.OtherData], say: Call
 
 def _checked(session: Session, words: Words) -> bytes:
     """Return the prefix. Raises CtlError for bad arguments."""
-    if len(words) > 1:
-        raise CtlError(EXIT_BAD_ARGUMENTS, f"more than one prefix: {' '.join(map(quote, words))}")
     session.require_format("simple", "json")
     return words[0] if words else b""
 

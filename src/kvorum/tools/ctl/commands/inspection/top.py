@@ -36,7 +36,7 @@ def top_options() -> list[Flag]:
 
 def run_top(session: Session, words: Words, params: Params) -> None:
     """Print the load. A terminal gets it again and again, until Ctrl+C."""
-    by = _checked_columns(words, params)
+    by = _checked_columns(params)
     form = session.require_format("simple", "table", "json")
     refreshes = form != "json" and not params["once"] and bool(session.streams.columns())
     client = session.client.for_recipes()
@@ -59,10 +59,8 @@ def run_top(session: Session, words: Words, params: Params) -> None:
         raise CtlError(EXIT_ERROR, "the result is incomplete, because some members are not counted")
 
 
-def _checked_columns(words: Words, params: Params) -> list[str]:
+def _checked_columns(params: Params) -> list[str]:
     named = params["by"].lower().replace(",", " ").split()
-    if words:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "top takes no arguments")
     if not named or not set(named) <= set(COLUMNS):
         raise CtlError(EXIT_BAD_ARGUMENTS, f"--by takes some of {', '.join(COLUMNS)}")
     if params["sort"] not in ORDERS:
