@@ -1,6 +1,7 @@
 """A web page must not reach a store through its visitor's browser. All other clients are served."""
 
 import http.client
+import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
@@ -13,6 +14,7 @@ from kvorum.api.http.access_control import BrowserGuard, host_of
 from kvorum.proto import rpc_pb2 as pb
 from tests.proxy.support import http_proxy
 from tests.support.inside import Inside, running_inside
+from tests.support.peers import program
 from tests.support.process import kvorum
 
 FORM: Final = {"Content-Type": "application/x-www-form-urlencoded"}
@@ -97,6 +99,7 @@ def test_what_pages_may_read(inside: Inside, path: str, headers: dict[str, str],
         {"Host": "etcd.default.svc:80", "User-Agent": "curl/8"},
         {"Host": "balancer", "User-Agent": "Mozilla/5.0 (compatible; probe)", "X-Forwarded-For": "192.0.2.1"},
         {"Host": "etcd", "Accept-Language": "*", "Sec-Fetch-Mode": "cors", "User-Agent": "node"},
+        {"Host": "etcd", "Connection": "keep-alive", "Accept-Language": "*", "User-Agent": "node"},
         {"Origin": "http://localhost:3000"},  # a program on this machine
         {"Origin": "http://app.localhost", "Sec-Fetch-Site": "cross-site"},
         {"Origin": "http://[::1]:8080"},
@@ -125,6 +128,40 @@ def test_a_websocket_library_may_send_its_target_as_the_origin(
         "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "AAAAAAAAAAAAAAAAAAAAAA==",
     }  # fmt: skip
     assert ask(inside.endpoint, "GET", "/v3/watch", handshake | headers) == status
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"Connection": "keep-alive", "User-Agent": "Mozilla/5.0"},  # Chromium
+        {"User-Agent": "node", "Connection": "keep-alive"},  # Firefox before 128
+        {"User-Agent": "node", "Priority": ""},  # later ones, through a reverse proxy
+    ],
+)
+def test_a_page_with_a_rebound_name_cannot_pass_for_node(inside: Inside, headers: dict[str, str]) -> None:
+    forged = {"Host": "evil.example:2379", "Accept-Language": "*"}
+    assert ask(inside.endpoint, "GET", "/v2/keys/", forged | headers) == 421
+
+
+NODE_PROGRAM: Final = """
+require("node:dns").lookup = (name, options, done) =>
+  options.all ? done(null, [{address: "127.0.0.1", family: 4}]) : done(null, "127.0.0.1", 4);
+const address = "etcd:" + process.argv[1];
+(async () => {
+  const put = await fetch(`http://${address}/v3/kv/put`, {method: "POST", body: '{"key": "YQ=="}'});
+  const get = await fetch(`http://${address}/v2/keys/`);
+  const socket = new WebSocket(`ws://${address}/v3/watch`);
+  const event = await new Promise((done) => (socket.onopen = socket.onerror = done));
+  console.log(put.status, get.status, event.type);
+  process.exit();
+})();
+"""
+
+
+@pytest.mark.long
+def test_node_is_served_at_the_name_of_a_service(inside: Inside) -> None:
+    command = [program("node"), "-e", NODE_PROGRAM, inside.endpoint.rpartition(":")[2]]
+    assert subprocess.check_output(command, text=True, timeout=60) == "200 200 open\n"
 
 
 def test_no_flag_opens_the_peer_port_to_pages(tmp_path: Path) -> None:

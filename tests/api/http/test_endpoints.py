@@ -281,6 +281,9 @@ def test_cors_with_a_list_of_origins(origin: str | None, allowed: bool) -> None:
         ("good", 200),
         ("good:2379", 200),
         ("[::1]:2379", 200),
+        ("192.0.2.7:2379", 200),  # a probe
+        ("[2001:db8::7]:2379", 200),
+        ("192.0.2.7.evil", 421),
         ("evil", 421),
         ("evil:good", 421),
         ("good:1:2", 421),

@@ -15,8 +15,9 @@ Only browsers are refused. They are recognized by headers that a page's script c
 * With other requests they send ``Sec-Fetch-Site`` to localhost, and ``Accept-Language`` to any host.
 
 No client, proxy or probe of etcd sends these headers, so its ``Host`` may be anything: the name of a load
-balancer, ``host.docker.internal``, or a name that a gRPC library derives from its target. The exception
-is WebSocket libraries, many of which send their target as ``Origin``.
+balancer, ``host.docker.internal``, or a name that a gRPC library derives from its target. There are two
+exceptions. Many WebSocket libraries send their target as ``Origin``, and ``fetch()`` outside browsers, as in
+Node.js, sends ``Accept-Language``.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -63,7 +64,7 @@ class BrowserGuard:
     def refusal(self, request: HttpRequest) -> HttpResponse | None:
         """Return an error response if a foreign page caused the request, otherwise None."""
         marks = {name: value for name, value in request.headers if name in BROWSER_MARKS}
-        if not marks or self._any_origin:
+        if self._any_origin or not _may_be_browser(request):
             return None
         authority = request.header("host") or ""
         if request.path.startswith(_HARMLESS):
@@ -79,8 +80,6 @@ class BrowserGuard:
             is_visit = marks.get(_MODE) == b"navigate" and request.path != _CREATES
             if marks[_SITE] == b"cross-site" and not is_visit:
                 return _foreign_origin("of another site")
-        elif _MODE in marks:
-            return None  # fetch() of Node.js, which is not a browser
         elif request.path == _CREATES:  # Firefox names no site to ::ffff:127.0.0.1
             return _foreign_origin("of an unknown site")
         host = host_of(authority)
@@ -94,8 +93,8 @@ class BrowserGuard:
         """Return whether a program names its target as the origin. No page can set a handshake's headers."""
         target = host_of(origin.rpartition("://")[2].rstrip("/")).lower()
         return (
-            (request.header("upgrade") or "").lower() == "websocket"
-            and not (request.header("user-agent") or "").startswith("Mozilla/")
+            _is_websocket(request)
+            and not _is_mozilla(request)
             and (target == host_of(authority).lower() or target in self._hosts)
         )
 
@@ -117,7 +116,8 @@ class AccessController:
     """Checks ``Host``, adds CORS headers and answers OPTIONS. An empty list, or ``*``, allows everything.
 
     ``Host`` is checked over plain HTTP only. If a DNS name was rebound to a member's address, browsers send
-    that name as ``Host`` (CVE-2018-5702).
+    that name as ``Host`` (CVE-2018-5702). An IP address cannot be rebound, so unlike in etcd it need not be
+    listed: probes use the address of a pod, which is not known in advance.
     """
 
     def __init__(
@@ -141,7 +141,7 @@ class AccessController:
         """Return an error response if the request is refused, otherwise None. OPTIONS is answered here."""
         if not self._any_host and not _has_tls(request):
             host = host_of(request.header("host") or "")
-            if host not in self._hosts and not self._is_private(request):
+            if not (host in self._hosts or is_ip_address(host) or self._is_private(request)):
                 return error_response(421, _unknown_host(host))
         is_marked = _has_marks(request)
         if is_marked and self._browsers is not None:
@@ -170,7 +170,7 @@ class AccessController:
 
 def refuse_browsers(request: HttpRequest) -> HttpResponse | None:
     """Return an error response for a browser on the peer port, whose requests need no credentials."""
-    if _has_marks(request) and not request.path.startswith(_HARMLESS):
+    if _may_be_browser(request) and not request.path.startswith(_HARMLESS):
         return error_response(403, "This port is for other members, not for browsers. Use the client port.")
     return None
 
@@ -178,6 +178,38 @@ def refuse_browsers(request: HttpRequest) -> HttpResponse | None:
 def _has_marks(request: HttpRequest) -> bool:
     """Return whether a request has a header by which browsers are recognized."""
     return any(name in BROWSER_MARKS for name, _ in request.headers)
+
+
+def _may_be_browser(request: HttpRequest) -> bool:
+    """Return whether a request has the marks of a browser, other than those of ``fetch()`` in a program."""
+    marks = BROWSER_MARKS.intersection(name for name, _ in request.headers)
+    if _ORIGIN in marks or _SITE in marks:
+        return True
+    if _LANGUAGE not in marks or _MODE in marks:  # browsers send the mode only together with the site
+        return False
+    would_have_origin = request.method not in ("GET", "HEAD") or _is_websocket(request)
+    return not would_have_origin and not _is_fetch_of_program(request)
+
+
+def _is_fetch_of_program(request: HttpRequest) -> bool:
+    """Return whether a GET without ``Origin`` comes from a program, and not from a page with a rebound name.
+
+    A script can set the language and drop the referrer. Chromium does not let it set ``User-Agent``. Firefox
+    does, but adds ``Priority``, and puts ``Connection`` after ``User-Agent``, where Node.js has it before.
+    """
+    names = [name for name, _ in request.headers]
+    if request.header("accept-language") != "*" or b"user-agent" not in names or _is_mozilla(request):
+        return False
+    has_late_connection = (b"connection", b"keep-alive") in request.headers[names.index(b"user-agent") :]
+    return not (has_late_connection or b"priority" in names or b"referer" in names)
+
+
+def _is_websocket(request: HttpRequest) -> bool:
+    return (request.header("upgrade") or "").lower() == "websocket"
+
+
+def _is_mozilla(request: HttpRequest) -> bool:
+    return (request.header("user-agent") or "").startswith("Mozilla/")
 
 
 def host_of(authority: str) -> str:
@@ -211,7 +243,8 @@ def _foreign_host(host: str) -> HttpResponse:
     text = (
         f"A browser sent this request to {quote(host)}, which is not a name of this member: a web page may"
         " have made the name resolve to it (CVE-2018-5702).\n"
-        f"Allow the name with --host-whitelist {quote(host)} if it should."
+        f"Allow the name with --host-whitelist {quote(host)} if it should, and add the other names that"
+        " clients use, such as localhost. IP addresses are always allowed."
     )
     return error_response(421, text)
 
