@@ -7,12 +7,14 @@ from pathlib import Path
 import pytest
 
 from kvorum import errors
-from tests.proxy.support import grpc_proxy
+from tests.proxy.support import ask, grpc_proxy
 from tests.state.auth.users import Users
 from tests.support.client import Client, refused_with
 from tests.support.clients.streams import WatchCall
+from tests.support.cluster import forming
 from tests.support.inside import running_inside
 from tests.support.process import Member, kvorum
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -36,6 +38,24 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
         yield proxied
         proxied.close()
         direct.close()
+
+
+def test_the_proxy_is_healthy_while_its_members_have_a_quorum(tmp_path: Path) -> None:
+    with forming(tmp_path, [kvorum()] * 2, ["--bcrypt-cost=4"]) as cluster:
+        first, second = cluster.members
+        with closing(Users(first.endpoint)) as users:
+            users.add("root", "root")
+            users.enable()
+        with grpc_proxy(kvorum(), tmp_path, first.endpoint) as address:
+
+            def statuses() -> set[int]:
+                return {ask(f"http://{address}{path}")[0] for path in ("/health", "/proxy/health")}
+
+            wait_until(lambda: statuses() == {200}, "a healthy proxy")
+            second.kill()
+            wait_until(lambda: statuses() == {503}, "the loss of the quorum")
+            first.kill()
+            assert statuses() == {503}
 
 
 def test_leases_are_renewed_with_the_permissions_of_the_client(users: Users) -> None:

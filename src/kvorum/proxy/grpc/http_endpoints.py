@@ -1,7 +1,10 @@
 """HTTP/1.1 endpoints of the v3 proxy: health and metrics, of the cluster and of the proxy.
 
 ``/health`` reads a key through the members. ``/proxy/health`` reads and watches through the proxy's own
-address. ``/metrics`` returns a member's metrics, ``/proxy/metrics`` the proxy's. Source of behaviour: etcd
+address. The proxy has no user, so a member may refuse these calls, and it does so without asking a quorum.
+The read therefore requires a leader, which a member checks first.
+
+``/metrics`` returns a member's metrics, ``/proxy/metrics`` the proxy's. Source of behaviour: etcd
 ``server/proxy/grpcproxy/health.go``, ``metrics.go``.
 """
 
@@ -11,13 +14,14 @@ from collections.abc import Awaitable, Callable
 from typing import Final, final
 
 from kvorum.client.transport.channel import MemberPool
-from kvorum.errors import DEADLINE_EXCEEDED, ERR_PERMISSION_DENIED, EtcdError
+from kvorum.errors import DEADLINE_EXCEEDED, EtcdError
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
+from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2
-from kvorum.proxy.grpc.upstream import WATCH, Upstream
+from kvorum.proxy.grpc.upstream import HAS_LEADER, NEEDS_USER, WATCH, Upstream
 from kvorum.proxy.metrics import GrpcProxyMetrics
 from kvorum.telemetry.metrics import Metrics, bind_calls, bind_process
 
@@ -62,7 +66,9 @@ class HttpEndpoints:
 
     async def _health(self, request: HttpRequest) -> HttpResponse:
         async def read(message: bytes) -> bytes:
-            return await self._upstream.unary(_RANGE, message, seconds=_READ_SECONDS, repeatable=True)
+            return await self._upstream.unary(
+                _RANGE, message, (HAS_LEADER,), seconds=_READ_SECONDS, repeatable=True
+            )
 
         return _health_response(request, await _read_failure(read))
 
@@ -72,7 +78,8 @@ class HttpEndpoints:
             return _health_response(request, "no connection to proxy")
 
         async def read(message: bytes) -> bytes:
-            return bytes(await itself.unary(_RANGE, message, timeout_seconds=_READ_SECONDS))
+            fields = encode_fields([HAS_LEADER])
+            return bytes(await itself.unary(_RANGE, message, metadata=fields, timeout_seconds=_READ_SECONDS))
 
         reason = await _read_failure(read)
         if not reason and not await _can_watch(itself):
@@ -92,7 +99,7 @@ async def _read_failure(read: Callable[[bytes], Awaitable[bytes]]) -> str:
     try:
         await read(rpc_pb2.RangeRequest(key=_KEY).SerializeToString())
     except EtcdError as error:
-        if error.message == ERR_PERMISSION_DENIED.message:
+        if error.message in NEEDS_USER:
             return ""
         said = "context deadline exceeded" if error.code == DEADLINE_EXCEEDED else error.message
         return f"GET ERROR:{said}"
@@ -100,7 +107,7 @@ async def _read_failure(read: Callable[[bytes], Awaitable[bytes]]) -> str:
 
 
 async def _can_watch(itself: MemberPool) -> bool:
-    """Return whether a watch can be created."""
+    """Return whether a watch is created, or refused for lack of a user."""
     create = rpc_pb2.WatchCreateRequest(key=_KEY)
     try:
         async with asyncio.timeout(_WATCH_SECONDS):
@@ -110,8 +117,10 @@ async def _can_watch(itself: MemberPool) -> bool:
                 return await stream.read() is not None
             finally:
                 stream.cancel()
-    except (TimeoutError, EtcdError):
+    except TimeoutError:
         return False
+    except EtcdError as error:
+        return error.message in NEEDS_USER
 
 
 def _health_response(request: HttpRequest, reason: str) -> HttpResponse:

@@ -45,7 +45,7 @@ _WRITES: Final = (_KV + "Put", _KV + "DeleteRange")
 """Methods that are always linearizable. A transaction need not be."""
 _CHANGING_KEYS: Final = (_KV, "/etcdserverpb.Lease/LeaseRevoke", "/v3lockpb.", "/v3electionpb.")
 _STATUS: Final = "/etcdserverpb.Maintenance/Status"
-_NEEDS_USER: Final = (ERR_USER_EMPTY.message, ERR_PERMISSION_DENIED.message)
+NEEDS_USER: Final = (ERR_USER_EMPTY.message, ERR_PERMISSION_DENIED.message)
 _WAITING: Final = ("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3electionpb.Election/Observe")
 _CONNECT_SECONDS: Final = 3.0
 """How long a call waits for a connection to any member. Its client may set no limit."""
@@ -198,7 +198,7 @@ class Upstream:
                     _STATUS, b"", timeout_seconds=_CONNECT_SECONDS, endpoint=connection.address.endpoint
                 )
             except EtcdError as error:
-                if error.message not in _NEEDS_USER:
+                if error.message not in NEEDS_USER:
                     return False
                 self._reliable[connection] = True  # the old releases tell their status to every client
             else:
