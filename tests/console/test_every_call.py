@@ -16,6 +16,7 @@ from kvorum.console.clusters import ShownCluster
 from kvorum.console.server import ConsoleServer
 from tests.client.root import enable_root
 from tests.console.operating import CHEAP_PASSWORDS, grant
+from tests.state.auth.users import http_ask
 from tests.support import process
 from tests.support.clients.console import Console, ServedConsole, console_of
 from tests.support.process import Member
@@ -70,11 +71,10 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
                 client.users.add(user, "secret")
             client.users.grant(HIDDEN, HIDDEN)
             client.members.add(["http://127.0.0.1:1"], learner=True)
-        enable_root(member.endpoint)
         v2(member, "PUT", "keys/old", f"value={HIDDEN}")
         v2(member, "PUT", "auth/users/root", json.dumps(V2_ROOT))
-        v2(member, "PUT", "auth/enable")
-        v2(member, "DELETE", "auth/roles/guest")
+        enable_root(member.endpoint)
+        assert http_ask("PUT", f"{member.url}/v2/auth/enable", user="root:secret")[0] == 200
         yield member
 
 

@@ -163,7 +163,10 @@ def test_the_v2_user_of_a_certificate_cannot_become_a_guest(tmp_path: Path) -> N
             assert json.load(response)["certificate_endpoint"] == ""
         for user in ("root", "ada"):
             send("PUT", f"/v2/auth/users/{user}", user=user, password="secret")
-        send("PUT", "/v2/auth/enable")  # guests may do everything
+        send(
+            "PUT", "/v2/auth/roles/guest", role="guest", permissions={"kv": {"read": ["/*"], "write": ["/*"]}}
+        )
+        send("PUT", "/v2/auth/enable")
         assert send("PUT", "/v2/keys/after") == 401
         assert put(key="/after") == 403
         assert put(key="/after", user="root", password="secret") == 200

@@ -22,6 +22,7 @@ from tests.diagnosis.advice import (
     wait_finding,
     wait_healthy,
 )
+from tests.state.auth.users import http_ask
 from tests.support import process
 from tests.support.certificates import DAY, Authority
 from tests.support.clients.console import Console, ServedConsole
@@ -312,24 +313,24 @@ def test_the_commands_of_both_consoles_reach_their_cluster_with_tls(tmp_path):
         wait_healthy(partial(console.call, "doctor"), 0)
 
 
-def test_a_leftover_variable_that_keeps_v2_open_is_reported_three_times(tmp_path, kvorumctl, doctor):
+def test_a_guest_that_may_do_everything_is_reported(tmp_path, kvorumctl, doctor):
     env = {"ETCD_ENABLE_V2": "true"}
     with Member(process.kvorum(), tmp_path / "m", flags=CHEAP_PASSWORDS, env=env) as member:
-        assert '"v3-auth-enabled":false' in member.wait_log("v2 API accepts requests without credentials")
-        assert doctor(at(member))["findings"] == []
+        v2 = partial(http_ask, "PUT", user="root:secret")
+        root, url = (at(member), "--user=root:secret"), f"{member.url}/v2/auth"
         kvorumctl(at(member), "user", "add", "root:secret")
-        enabled = kvorumctl(at(member), "auth", "enable")
-        assert (enabled.status, enabled.stdout) == (0, b"Authentication Enabled\n")
-        assert "ETCD_ENABLE_V2" in enabled.error[0]
-        member.wait_log('"v3-auth-enabled":true')
-        assert ask_http(member.client_port, "/v2/keys/k?value=v", "PUT")[0] == 201
-        root = (at(member), "--user=root:secret")
-        (finding,) = doctor(*root)["findings"]
-        assert (finding["check"], "ETCD_ENABLE_V2" in finding["evidence"]) == ("access", True)
-        others = json.loads(kvorumctl(*root, "du", "-w", "json").stdout)["other_data"]
-        assert [(one["kind"], one["records"]) for one in others] == [("users and roles", 2), ("v2 keys", 1)]
-        member.env.clear()
-        member.restart()
+        assert kvorumctl(at(member), "auth", "enable").status == 0
         assert ask_http(member.client_port, "/v2/keys/k?value=v", "PUT")[0] == 401
         assert doctor(*root)["findings"] == []
-        assert "without credentials" not in str(member.log_records())
+        v2(f"{url}/users/root", json={"user": "root", "password": "secret"})
+        everything = {"kv": {"read": ["/*"], "write": ["/*"]}}
+        v2(f"{url}/roles/guest", json={"role": "guest", "permissions": everything})
+        v2(f"{url}/enable")
+        assert ask_http(member.client_port, "/v2/keys/k?value=v", "PUT")[0] == 201
+        (finding,) = doctor(*root)["findings"]
+        assert (finding["check"], "/v2/auth/roles/guest" in finding["advice"]) == ("access", True)
+        others = json.loads(kvorumctl(*root, "du", "-w", "json").stdout)["other_data"]
+        assert [(one["kind"], one["records"]) for one in others] == [("users and roles", 2), ("v2 keys", 7)]
+        assert http_ask("DELETE", f"{url}/roles/guest", user="root:secret")[0] == 200
+        assert ask_http(member.client_port, "/v2/keys/k?value=v", "PUT")[0] == 401
+        assert doctor(*root)["findings"] == []

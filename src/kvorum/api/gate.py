@@ -7,13 +7,13 @@ As in etcd, the v2 and the v3 API have separate users. This module checks those 
 user by a token or by the certificate of its connection. Rules that need no key are checked before the handler
 runs. Permissions for keys are checked when a read runs or a log entry is applied
 (``state/apply/access.py``). The v2 API keeps its users in its own tree; its handlers check them
-(``api/v2/credentials.py``).
+(``api/v2/credentials.py``), and ``api/v2_guard.py`` applies them to calls while v3 has no authentication.
 
 The rules are those of etcd 3.7.1. etcd 3.5.1 answered MemberList, Status, Alarm and the lease calls without a
 login, and let every user compact, move the leader and raise alarms (CVE-2026-33413).
 """
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from hashlib import sha256
 from typing import Final, final
 
@@ -191,6 +191,8 @@ class Gate:
         "permits",
         "refusals",
         "users",
+        "v2_login",
+        "v2_refusal",
     )
 
     def __init__(
@@ -216,6 +218,10 @@ class Gate:
         self._log: Final = log
         self.by_certificate: Final = by_certificate
         self._quiet_until = 0.0
+        self.v2_login: Callable[[UnaryCall, str, str], Awaitable[str]] | None = None
+        """While v2 has authentication enabled: returns a token for the name and password of its root."""
+        self.v2_refusal: Callable[[UnaryCall | StreamCall], EtcdError | None] | None = None
+        """While v2's authentication closes this API too: returns why a call is refused."""
         self.permits: Final = Permits(self.users, self.name_of)
         self.when_narrowed(self.permits.check)
 
@@ -346,6 +352,11 @@ class Gate:
             raise errors.ERR_USER_EMPTY
         elif rule == KEYS and isinstance(call, UnaryCall):
             call.identity = user
+
+    def check_by_v2(self, call: UnaryCall | StreamCall) -> None:
+        """Refuse a call that v2's authentication keeps out."""
+        if self.v2_refusal is not None:
+            _raise_if_refused(self.v2_refusal(call))
 
     def refuses_user(self, call: StreamCall, user: Identity) -> EtcdError | None:
         """Return why a stream for any user must end. As for a new call, a certificate needs no account."""

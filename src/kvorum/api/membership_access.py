@@ -3,7 +3,7 @@
 A new member receives all data of both APIs. So a change requires the role root. The two APIs have separate
 users. If authentication is enabled for v3, the client must be root there. Otherwise, if it is enabled for v2,
 the client must be root there. v2's root is never enough while authentication is enabled for v3. The reason:
-with ``--enable-v2``, any client may enable authentication for v2, and so become root there.
+a member of etcd lets any client enable authentication for v2, and so become root there.
 """
 
 from typing import Any, Final, final
@@ -11,6 +11,7 @@ from typing import Any, Final, final
 from kvorum.api.http.v3_users import V3Users
 from kvorum.api.v2.credentials import UpToDate, V2Access
 from kvorum.api.v2.responses import MessageError
+from kvorum.api.v2_guard import V2Guard
 from kvorum.errors import ERR_PERMISSION_DENIED, EtcdError
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
@@ -23,11 +24,18 @@ class MembershipAccess:
     """Checks calls and requests that change the cluster's members."""
 
     def __init__(
-        self, v3: V3Users, v2: V2Access, up_to_date: UpToDate, position: MemberPosition, log: Logger
+        self,
+        v3: V3Users,
+        v2: V2Access,
+        guard: V2Guard,
+        up_to_date: UpToDate,
+        position: MemberPosition,
+        log: Logger,
     ) -> None:
         self._position: Final = position
         self._v3: Final = v3
         self._v2: Final = v2
+        self._guard: Final = guard
         self.catch_up: Final = up_to_date
         self._log: Final = log
 
@@ -68,12 +76,12 @@ class MembershipAccess:
         Raises:
             EtcdError: ERR_PERMISSION_DENIED.
         """
-        if self._v3.store.enabled or not self._v2.enabled:
+        if self._v3.store.enabled or not self._v2.enabled or self._guard.has_token_of_root(call):
             return
         if not await self._v2.is_root_of_v2(CallCredentials(call)):
             self._log.warn(
                 "refused to change members: users of the v2 API are enabled, and the call shows none with the"
-                " role root by Basic auth; /v2/members takes it as well",
+                " role root",
                 {"method": call.method, "remote-addr": call.peer},
             )
             raise ERR_PERMISSION_DENIED

@@ -140,6 +140,9 @@ def check_v2(member, trail):
     trail.says("v2/users GET", result="Unauthorized", user=None, login="root")
     http(member, "DELETE", "/v2/keys/queue?recursive=true", login=f"root:{SECRET}")
     trail.says("v2/keys DELETE", user="root", result="OK")
+    guests = {"role": "guest", "grant": {"kv": {"read": ["/*"], "write": ["/*"]}}}  # which opens v3, too
+    http(member, "PUT", "/v2/auth/roles/guest", json.dumps(guests), login=f"root:{SECRET}")
+    trail.says("v2/roles PUT", name="guest", result="OK")
     assert console_of(member).call("audit", key="/queue", prefix=True)["lines"] == []  # v3 has no root yet
     token = http(member, "PUT", "/new").decode().rpartition("/")[2]
     http(member, "PUT", f"/{token}/1", "value=a")

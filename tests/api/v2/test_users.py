@@ -13,7 +13,7 @@ from kvorum.api.http.v3_users import basic_auth
 from kvorum.api.v2.credentials import V2Passwords
 from kvorum.api.v2.go_json import error_text, first_value
 from kvorum.api.v2.responses import MessageError
-from kvorum.api.v2.users import GUEST_ROLE, ROOT_ROLE, Permissions, Role, User, with_roles_json
+from kvorum.api.v2.users import ROOT_ROLE, Permissions, Role, User, with_roles_json
 from kvorum.server.passwords import PasswordHasher
 
 names = st.lists(st.sampled_from(["r1", "r2", "r3", "root"]), unique=True).map(tuple)
@@ -53,8 +53,8 @@ def test_many_patterns_are_not_checked_one_by_one() -> None:
     assert len(calls) < len(patterns) / 10
 
 
-def test_root_and_by_default_guests_may_do_everything() -> None:
-    for role in (ROOT_ROLE, GUEST_ROLE, Role("root")):
+def test_root_may_do_everything() -> None:
+    for role in (ROOT_ROLE, Role("root")):
         assert role.allows("/any", write=True, recursive=True)
     assert not Role("r").allows("/any", write=False, recursive=False)
 

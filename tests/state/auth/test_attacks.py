@@ -43,6 +43,8 @@ def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
     with running_inside(tmp_path_factory.mktemp("attacks") / "d", ("--bcrypt-cost=4",)) as running:
         url = f"http://{running.endpoint}/v2/auth"
         assert http_ask("PUT", f"{url}/users/root", json={"user": "root", "password": "r"})[0] == 201
+        guests = {"role": "guest", "permissions": {"kv": {"read": ["/*"], "write": ["/*"]}}}
+        assert http_ask("PUT", f"{url}/roles/guest", json=guests)[0] == 201
         assert http_ask("PUT", f"{url}/enable")[0] == 200
         yield running
 

@@ -214,10 +214,8 @@ def test_v2_routes_apply_their_rules(inside: Inside) -> None:
     """With v2 users enabled, and requests without a password."""
     url = f"http://{inside.endpoint}"
     root = {"user": "root", "password": "r"}
-    assert http_ask("PUT", f"{url}/v2/auth/users/root", json=root)[0] == 201
-    assert http_ask("PUT", f"{url}/v2/auth/enable")[0] == 200
-    no_guests = {"role": "guest", "revoke": {"kv": {"read": ["/*"], "write": ["/*"]}}}
-    assert http_ask("PUT", f"{url}/v2/auth/roles/guest", json=no_guests, user="root:r")[0] == 200
+    assert http_ask("PUT", f"{url}/v2/auth/users/root", json=root, user="root:root")[0] == 201
+    assert http_ask("PUT", f"{url}/v2/auth/enable", user="root:root")[0] == 200
     try:
         for path, rule in ROUTE_RULES.items():
             if rule == V2_KEYS:

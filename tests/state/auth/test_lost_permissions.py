@@ -252,6 +252,7 @@ def test_long_polls_end_with_the_permissions_of_v2(tmp_path: Path) -> None:
         for name in ("kept", "revoked", "deleted"):
             change("PUT", f"auth/roles/{name}", json={"role": name, "permissions": {"kv": {"read": ["/a"]}}})
             change("PUT", f"auth/users/{name}", json={"user": name, "password": name, "roles": [name]})
+        change("PUT", "auth/roles/guest", json={"role": "guest", "permissions": {"kv": {"read": ["/a"]}}})
         change("PUT", "auth/enable")
         kept, revoked, deleted = (poll(Authorization=basic(name)) for name in ("kept", "revoked", "deleted"))
         change("PUT", "keys/a", form={"value": "before"})

@@ -1,4 +1,4 @@
-"""After ``auth enable``, and with default flags, a client without credentials can read and change no data."""
+"""After ``auth enable``, a client without credentials can read and change no data of either API."""
 
 import json
 import re
@@ -9,7 +9,6 @@ import pytest
 
 from kvorum.console import table
 from tests.state.auth.users import Users, http_ask, http_call
-from tests.support import process
 from tests.support.inside import running_inside
 
 SECRET = "classified"
@@ -42,7 +41,7 @@ def enable_users(endpoint):
 
 @pytest.fixture
 def inside(tmp_path):
-    with running_inside(tmp_path / "d", ("--bcrypt-cost=4",)) as running:
+    with running_inside(tmp_path / "d", ("--bcrypt-cost=4", "--enable-v2")) as running:
         yield running
 
 
@@ -88,7 +87,7 @@ def test_v2_admits_only_the_root_of_v3(inside, users, path):
     for user in ("", "writer:writer", "root:wrong", ":"):
         status, body = http_ask("GET", url, user=user)
         assert status == 401
-        assert b"--enable-v2" in body
+        assert b"the role guest" in body
     assert http_call("GET", url, None, {"Authorization": users.token_of("writer")})[0] == 401
     assert http_call("GET", url, None, {"Authorization": users.token_of("root")})[0] == 200
     assert http_ask("GET", url, user="root:root")[0] == 200
@@ -111,11 +110,3 @@ def test_the_users_of_v2_decide_once_root_has_enabled_them(inside, users):
     assert (status, json.loads(body)["cause"]) == (401, "Insufficient credentials")
     assert http_ask("DELETE", f"{url}/auth/enable", user="root:of v2")[0] == 200
     assert http_ask("GET", f"{url}/keys/root?wait=true")[0] == 401
-
-
-@pytest.mark.parametrize("program", [process.kvorum, process.etcd])
-def test_with_the_flag_the_users_of_v3_do_not_guard_v2(start_member, program):
-    member = start_member(program(), flags=["--enable-v2", "--bcrypt-cost=4"])
-    enable_users(member.endpoint).close()
-    assert http_ask("PUT", f"{member.url}/v2/keys/a", form={"value": "v"})[0] == 201
-    assert http_ask("GET", f"{member.url}/v2/auth/users")[0] == 200

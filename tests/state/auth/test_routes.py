@@ -35,9 +35,10 @@ OPEN: Final = "+++ +++ +++"
 MEMBERS: Final = "--+ --+ --+"
 V2_ROOT: Final = "--+ --+ --+"
 V2_KEYS: Final = V2_ROOT
-V3_ROOT: Final = "--+ +++ --+"
+V3_ROOT: Final = "--+ --+ --+"
 V3_KEYS: Final = V3_ROOT
-V3_USER: Final = "-++ +++ -++"
+V3_USER: Final = "-++ --+ -++"
+REPORTS: Final = "-++ +++ -++"
 
 HTTP: Final = {
     "clients": {
@@ -147,7 +148,7 @@ GRPC: Final = {
     "/etcdserverpb.Auth/UserList": V3_ROOT,
     "/etcdserverpb.Auth/UserRevokeRole": V3_ROOT,
     "/etcdserverpb.Cluster/MemberAdd": MEMBERS,
-    "/etcdserverpb.Cluster/MemberList": V3_USER,
+    "/etcdserverpb.Cluster/MemberList": REPORTS,
     "/etcdserverpb.Cluster/MemberPromote": MEMBERS,
     "/etcdserverpb.Cluster/MemberRemove": MEMBERS,
     "/etcdserverpb.Cluster/MemberUpdate": MEMBERS,
@@ -169,7 +170,7 @@ GRPC: Final = {
     "/etcdserverpb.Maintenance/HashKV": V3_ROOT,
     "/etcdserverpb.Maintenance/MoveLeader": V3_ROOT,
     "/etcdserverpb.Maintenance/Snapshot": V3_ROOT,
-    "/etcdserverpb.Maintenance/Status": V3_USER,
+    "/etcdserverpb.Maintenance/Status": REPORTS,
     "/etcdserverpb.Watch/Watch": V3_KEYS,
     "/grpc.health.v1.Health/Check": OPEN,
     "/grpc.health.v1.Health/List": OPEN,
@@ -254,7 +255,7 @@ class MemberWithUsers:
         """Enable the users of each API, or disable them."""
         if v3 != self.inside.node.auth.store.enabled:
             if v3:
-                self.users.enable()
+                self.users.with_metadata(*self.metadata("root")[0]).auth("AuthEnable")
             else:
                 self.users.log_in("root", "root").auth("AuthDisable")
         if (self.inside.node.v2.peek("/2/enabled") == "true") != v2:
@@ -279,6 +280,8 @@ class MemberWithUsers:
     def metadata(self, caller: str) -> tuple[tuple[str, str], ...]:
         """Return the credentials of a caller."""
         if caller and self.inside.node.auth.store.enabled:
+            return self.users.log_in(caller, caller).metadata
+        if caller == "root" and self.inside.node.v2.peek("/2/enabled") == "true":
             return self.users.log_in(caller, caller).metadata
         if caller:
             shown = base64.b64encode(f"{caller}:{caller}".encode()).decode()

@@ -27,10 +27,10 @@ def v2_get(member: Member, key: str, timeout_seconds: float = 60) -> Any:
     return _send(member, "GET", f"/v2/keys{key}", "", "json", timeout_seconds).get("node")
 
 
-def enable_v2_users(member: Member) -> None:
-    """Let "ada" use /app/, and guests nothing. Each password is "sécret"."""
+def enable_v2_users(member: Member, guest: list[str] | None = None) -> None:
+    """Let "ada" use /app/, and guests the paths in ``guest``. Each password is "sécret"."""
     for path, body in {
-        "roles/guest": {"role": "guest"},
+        "roles/guest": {"role": "guest", "permissions": {"kv": {"read": guest, "write": guest}}},
         "roles/app": {"role": "app", "permissions": {"kv": {"read": ["/app/*"], "write": ["/app/*"]}}},
         "users/root": {"user": "root", "password": "sécret"},
         "users/ada": {"user": "ada", "password": "sécret", "roles": ["app"]},

@@ -191,7 +191,7 @@ class AuthHandlers:
         if request.method == "GET":
             return self._responses.json(f'{{"enabled":{"true" if credentials.enabled else "false"}}}\n')
         if request.method == "PUT":
-            await credentials.enable(admits_guests=self._access.is_open())
+            await credentials.enable()
         else:
             await credentials.disable()
         return self._responses.json("")

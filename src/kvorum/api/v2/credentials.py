@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar, final
 from kvorum.api.gate import COMMON_NAME
 from kvorum.api.http.v3_users import V3Users, basic_auth
 from kvorum.api.v2.responses import NOT_AUTHORISED, MessageError
-from kvorum.api.v2.users import GUEST, GUEST_ROLE, ROOT, ROOT_ROLE, Role, User, auth_error
+from kvorum.api.v2.users import GUEST, ROOT, ROOT_ROLE, Role, User, auth_error
 from kvorum.base import limits
 from kvorum.cluster.reconfigure import Confirm
 from kvorum.errors import EtcdError
@@ -40,7 +40,7 @@ _UPDATE_ATTEMPTS: Final = 100
 """Each round of concurrent updates of one user or role has one that succeeds."""
 _NEEDS_V3_ROOT: Final = (
     ": the users of v3 are enabled, so the v2 API needs a v3 user with the role root. To admit others, enable"
-    " the users of v2 as that user, or start the members with --enable-v2"
+    " the users of v2 as that user, and grant permissions to them or to the role guest"
 )
 
 T = TypeVar("T")
@@ -100,6 +100,13 @@ class Credentials:
         if text is None:
             raise auth_error(404, f"User {name} does not exist.")
         return User.from_fields(json.loads(text)).as_stored()
+
+    def find_user(self, name: str | None) -> User | None:
+        """Return a user, or None if it doesn't exist or cannot be parsed."""
+        try:
+            return self.user(name) if name else None
+        except (MessageError, ValueError):
+            return None
 
     def role(self, name: str) -> Role:
         """Return a role. Raises MessageError if it doesn't exist."""
@@ -222,6 +229,8 @@ class Credentials:
             old = self.role(change.name)
             new = old.merged(change)
             if new == old:
+                if change.name == GUEST and change.grant is None:
+                    return old  # scripts revoke what etcd's guest has from the start
                 raise auth_error(400, "Role not updated. Use grant/revoke to update the role.")
             await self._store_role(new, exists=True)
             return new
@@ -247,15 +256,15 @@ class Credentials:
 
     # --- authentication on and off ------------------------------------------------------------------------
 
-    async def enable(self, *, admits_guests: bool) -> None:
-        """Enable authentication. ``admits_guests``: a new role guest gets all keys. Raises MessageError."""
+    async def enable(self) -> None:
+        """Enable authentication. Unlike in etcd, a new role guest has no permissions. Raises MessageError."""
         if self.enabled:
             raise auth_error(409, "already enabled")
         if self._v2.peek(_path("users", ROOT)) is None:
             raise auth_error(409, "No root user available, please create one")
         if self._v2.peek(_path("roles", GUEST)) is None:
             self._log.info("no guest role access found; creating default", role_name=GUEST)
-            await self.create_role(GUEST_ROLE if admits_guests else Role(GUEST))
+            await self.create_role(Role(GUEST))
         await self._put(_ENABLED, "true", exists=True)
         self._log.info("enabled auth")
 
@@ -366,11 +375,10 @@ class HasCredentials(Protocol):
 class V2Access:
     """Checks permissions: of a user if the request has a password or certificate, otherwise of a guest.
 
-    While only the users of ``v3`` are enabled, it admits only their root. An operator who comes from etcd 3.6
-    or later does not expect a second API. ``v3`` is None if the operator has asked for this one.
+    While only the users of ``v3`` are enabled, it admits only their root.
     """
 
-    def __init__(self, credentials: Credentials, v3: V3Users | None, log: Logger, refusals: Refusals) -> None:
+    def __init__(self, credentials: Credentials, v3: V3Users, log: Logger, refusals: Refusals) -> None:
         self._refusals: Final = refusals
         self._credentials: Final = credentials
         self._v3: Final = v3
@@ -381,18 +389,24 @@ class V2Access:
         """Whether the users of v2 are enabled."""
         return self._credentials.enabled
 
-    def when_v3_narrowed(self, check: Callable[[], None]) -> None:
-        """Call ``check`` whenever a change of v3's users may take the access to this API from a client."""
-        if self._v3 is not None:
-            self._v3.when_narrowed(check)
+    def when_narrowed(self, check: Callable[[], None]) -> None:
+        """Call ``check`` whenever a change of either API's users may take a permission from a client."""
+        self._v3.when_narrowed(check)
 
     def is_open(self) -> bool:
         """Return whether all requests are allowed."""
-        return not self._credentials.enabled and (self._v3 is None or not self._v3.store.enabled)
+        return not self._credentials.enabled and not self._v3.store.enabled
+
+    def guest_has_all_keys(self) -> bool:
+        """Return whether the users of v2 are enabled, and yet any client may read and write every key."""
+        guest = self._role_or_none(GUEST) if self.enabled else None
+        return guest is not None and all(
+            guest.allows("/", write=write, recursive=True) for write in (False, True)
+        )
 
     def ignores_v3_auth(self) -> bool:
-        """Return whether all requests are allowed also while the v3 API requires authentication."""
-        return self._v3 is None and not self._credentials.enabled
+        """Return False: no setting keeps this API open while the v3 API requires authentication."""
+        return False
 
     @property
     def refusal(self) -> str:
@@ -407,8 +421,6 @@ class V2Access:
 
     async def _check_of_v3_root(self, request: HttpRequest) -> Callable[[], bool]:
         v3 = self._v3
-        if v3 is None:
-            return self.is_open
         try:
             user = await v3.identify(request)
         except EtcdError as error:
@@ -447,7 +459,7 @@ class V2Access:
     ) -> Callable[[], bool]:
         """Return the check for a request that begins while all are allowed, and may outlast that."""
         name = None if request.header("authorization") else request.extra_info(COMMON_NAME)
-        return lambda: self._check_of(self._user_or_none(name), request, key, recursive)()
+        return lambda: self._check_of(self._credentials.find_user(name), request, key, recursive)()
 
     def _check_of(
         self, user: User | None, request: HttpRequest, key: str, recursive: bool
@@ -491,33 +503,30 @@ class V2Access:
         """Return the user of the request's password or, without a password, of its certificate."""
         header = request.header("authorization")
         if not header:
-            return self._user_or_none(request.extra_info(COMMON_NAME))
+            return self._credentials.find_user(request.extra_info(COMMON_NAME))
         shown = basic_auth(header)
         if shown is None:
             self._log.warn("malformed basic auth encoding")
             return None
-        name, password = shown
-        user = self._user_or_none(name)
+        return await self.log_in(*shown, request.peer)
+
+    async def log_in(self, name: str, password: str, peer: str) -> User | None:
+        """Return the user with this name and password, or None. ``peer`` is the client's address."""
+        user = self._credentials.find_user(name)
         if user is None:
-            self._refusals.count_login(name, request.peer, is_user=False)
+            self._refusals.count_login(name, peer, is_user=False)
             return None
         passwords = self._credentials.passwords
         try:
-            if await passwords.match(password, user.password, request.peer):
-                current = self._user_or_none(name)  # the check may have waited for seconds
+            if await passwords.match(password, user.password, peer):
+                current = self._credentials.find_user(name)  # the check may have waited for seconds
                 return current if current is not None and current.password == user.password else None
         except EtcdError as auth_error:
             self._log.warn("cannot check a password", user_name=name, error=auth_error)
             return None
         self._log.warn("incorrect password", user_name=name)
-        self._refusals.count_login(name, request.peer, is_user=True)
+        self._refusals.count_login(name, peer, is_user=True)
         return None
-
-    def _user_or_none(self, name: str | None) -> User | None:
-        try:
-            return self._credentials.user(name) if name else None
-        except (MessageError, ValueError):
-            return None
 
 
 OPERATION_ERRORS: Final = (MessageError, V2Error, EtcdError)

@@ -37,8 +37,7 @@ class KeyOperations:
 
     def guard_polls(self, access: V2Access) -> None:
         """Check the permissions of long polls again whenever users or roles change."""
-        self._v2.store.hub.on_users_changed = self._polls.end_forbidden
-        access.when_v3_narrowed(self._polls.end_forbidden)
+        access.when_narrowed(self._polls.end_forbidden)
 
     async def _list(self, request: HttpRequest, parsed: V2Request, is_allowed: IsAllowed) -> HttpResponse:
         """Answer a read of very many nodes."""

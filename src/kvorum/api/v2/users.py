@@ -120,8 +120,6 @@ class Role:
 
 
 ROOT_ROLE: Final = Role(ROOT, _ALL)
-GUEST_ROLE: Final = Role(GUEST, _ALL)
-"""The guest role, unless one exists when authentication is enabled."""
 
 
 @final

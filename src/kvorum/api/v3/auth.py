@@ -36,7 +36,7 @@ from kvorum.server.versions.cluster_version import MIN_CLUSTER_VERSION, Version,
 from kvorum.state import request_numbers
 from kvorum.state.auth.coverage import is_valid_permission_range
 from kvorum.state.auth.identity import Identity
-from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, ROOT, check_name
+from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, check_name
 from kvorum.telemetry.logging import Logger
 
 _SERVICE: Final = "/etcdserverpb.Auth/"
@@ -47,14 +47,11 @@ bound)."""
 _ONLY_BY_CERTIFICATE: Final = (
     "kvorum: the user was added without a password and cannot get one; delete it and add it with a password"
 )
-_ROOT_CANNOT_LOG_IN: Final = (
-    "kvorum: root could not log in, because it has no password and this member lacks --client-cert-auth;"
-    " delete root and add it with a password"
-)
 
 _WithPassword = TypeVar("_WithPassword", pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)
 
 _FORWARDED: Final[dict[str, tuple[int, type[Message]]]] = {
+    "AuthEnable": (request_numbers.AUTH_ENABLE, pb.AuthEnableRequest),
     "AuthDisable": (request_numbers.AUTH_DISABLE, pb.AuthDisableRequest),
     "UserGet": (request_numbers.AUTH_USER_GET, pb.AuthUserGetRequest),
     "UserList": (request_numbers.AUTH_USER_LIST, pb.AuthUserListRequest),
@@ -89,7 +86,6 @@ class AuthService:
         """Register the service's methods."""
         for name, (number, kind) in _FORWARDED.items():
             server.unary(_SERVICE + name, self._forward(number, kind))
-        server.unary(_SERVICE + "AuthEnable", self.enable)
         server.unary(_SERVICE + "AuthStatus", self.status)
         server.unary(_SERVICE + "RoleAdd", self.role_add)
         server.unary(_SERVICE + "RoleGrantPermission", self.grant_permission)
@@ -102,22 +98,6 @@ class AuthService:
             self.writes.propose(call, number, parse(kind, body))
 
         return propose
-
-    def enable(self, call: UnaryCall, body: bytes) -> None:
-        """Enable authentication, unless no user with the role root could then log in.
-
-        That is refused before it enters the log, because members of etcd would apply it.
-        """
-        self._start(call, self._enable(call, known_fields(parse(pb.AuthEnableRequest, body))), 0)
-
-    async def _enable(self, call: UnaryCall, body: bytes) -> bytes:
-        users = self.gate.users
-        if not self.gate.by_certificate and not self.auth.tokens.are_signed_elsewhere():
-            await self.reader.catch_up()
-            passwords = (user.password for user in users.users() if ROOT.encode() in user.roles)
-            if not users.enabled and users.has_role(ROOT, ROOT) and not any(passwords):
-                raise EtcdError(errors.FAILED_PRECONDITION, _ROOT_CANNOT_LOG_IN)
-        return await self._apply_for(call, request_numbers.AUTH_ENABLE, body)
 
     def status(self, call: UnaryCall, body: bytes) -> None:
         """Return whether authentication is enabled. This needs no user, as in etcd 3.7.
@@ -160,7 +140,10 @@ class AuthService:
 
     def user_add(self, call: UnaryCall, body: bytes) -> None:
         """Add a user."""
-        request, password = _take_password(parse(pb.AuthUserAddRequest, body))
+        request = parse(pb.AuthUserAddRequest, body)
+        if request.options.no_password:
+            request.password = ""  # Kamaji sends one, and etcd ignores it
+        request, password = _take_password(request)
         check_name(request.name)
         if request.options.no_password or not request.name:
             self.writes.propose(call, request_numbers.AUTH_USER_ADD, request)
@@ -236,6 +219,10 @@ class AuthService:
         self._start(call, self._authenticate(call, request.name, password), len(request.name))
 
     async def _authenticate(self, call: UnaryCall, name: str, password: bytes) -> bytes:
+        v2_login = self.gate.v2_login
+        if v2_login is not None and not self.gate.users.enabled:
+            answer = pb.AuthenticateResponse(token=await v2_login(call, name, password.decode()))
+            return self.responder.header(self.reader.revision) + answer.SerializeToString()
         if not self.writes.proposer.position.integrity.may_acknowledge:
             return await self._authenticate_for_rescue(call, name, password)
         # An election must not fail a login, because etcd's client then gives up the watch that it reopens.

@@ -156,10 +156,10 @@ class BlockingCalls:
         call.on_cancel = cancel
         task.add_done_callback(done)
 
-    def end(self, methods: tuple[str, ...], error: EtcdError) -> None:
-        """Fail the unary calls whose paths begin with one of ``methods``."""
+    def end(self, is_affected: Callable[[UnaryCall], bool], error: EtcdError) -> None:
+        """Fail some of the unary calls."""
         for call, end in list(self._tasks.items()):
-            if call.method.startswith(methods):
+            if is_affected(call):
                 end(error)
 
     def stop(self) -> None:

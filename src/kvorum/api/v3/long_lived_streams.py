@@ -104,10 +104,10 @@ class LongLivedStreams:
         for callback in self._when_stopped:
             callback()
 
-    def end(self, methods: tuple[str, ...], error: EtcdError) -> None:
-        """End the streams whose paths begin with one of ``methods``."""
+    def end(self, is_affected: Callable[[StreamCall], bool], error: EtcdError) -> None:
+        """End some of the streams."""
         for call in list(self._open):
-            if call.method.startswith(methods):
+            if is_affected(call):
                 call.close(error.code, error.message)
 
     def _disk_hangs(self) -> bool:

@@ -308,15 +308,20 @@ class _Cluster:
             summary = "Anyone who reaches the peer port can act as a member"
             advice = "Use https for the peer URLs, with --peer-client-cert-auth and --peer-trusted-ca-file."
             yield warning(exposed, summary, f"No certificate is needed at {urls}.", advice)
-        if exposed := [one for one in members if one.report.is_auth_enabled and one.report.v2_ignores_auth]:
+        if exposed := [one for one in members if _has_open_v2(one)]:
             yield warning(
                 exposed,
                 "Anyone can read and change the keys of the v2 API",
-                f"Authentication is enabled only for the v3 API. On {names_of(exposed)}, --enable-v2 or"
-                " ETCD_ENABLE_V2 keeps the v2 API open, as in etcd 3.4.",
-                "Remove that setting with a rolling restart. The v2 API then admits only root. If clients "
-                "need it, enable its own authentication instead.",
+                f"Authentication is enabled, but v2 allows everything without it on {names_of(exposed)}.",
+                "Give each v2 client a user, then delete the role guest: curl -u root -X DELETE "
+                "ENDPOINT/v2/auth/roles/guest. On Kvorum 0.4.0, also remove --enable-v2 and ETCD_ENABLE_V2.",
             )
+
+
+def _has_open_v2(one: MemberFacts) -> bool:
+    """Return whether v2 is open despite authentication. 0.4.0 sets the field also before that is enabled."""
+    report = one.report
+    return report.v2_ignores_auth and (report.is_auth_enabled or report.release != "0.4.0")
 
 
 def _lost_audit_lines(one: MemberFacts) -> Iterator[Trouble]:

@@ -72,7 +72,6 @@ class CheckupService:
         self._archiver: Final = archiver
         self._audit: Final = audit
         self._peers: Final = peers
-        self._ignores_v3_auth: Final = ignores_v3_auth
         self._started: Final = node.timers.time()
         self._instance: Final = secrets.randbits(64) or 1
 
@@ -87,7 +86,7 @@ class CheckupService:
         if not users.enabled or users.refuses_admin(self._gate.user_of(call)) is None:
             response.is_root = True
             response.auth_revision = self._node.auth.store.revision
-            response.v2_ignores_auth = self._ignores_v3_auth()
+            response.v2_ignores_auth = self._gate.v2_login is not None and self._gate.v2_refusal is None
             for expiry in self._expiry.certificates(time.time()):
                 response.certificates.add(
                     use=expiry.used_by(expiry.use).use,
@@ -97,7 +96,7 @@ class CheckupService:
                     begin_seconds=expiry.begin_seconds,
                 )
             response.open_peer_urls.extend(_open(config.listen_peer_urls, config.peer_tls))
-            if not users.enabled:
+            if not users.enabled and self._gate.v2_refusal is None:
                 response.open_client_urls.extend(_open(config.client_ports, config.client_tls))
         now = self._node.timers.time()
         response.problems.extend(problem_messages(self._node.problems, now, is_root=response.is_root))

@@ -16,6 +16,7 @@ from kvorum.api.v2.long_polls import LongPolls
 from kvorum.api.v2.members import MembersHandler
 from kvorum.api.v2.responses import V2Responses
 from kvorum.api.v2.stats import StatsHandlers
+from kvorum.api.v2_guard import V2Guard
 from kvorum.cluster.peer.metrics import PeerMetrics
 from kvorum.net.http1.server import HttpServer
 from kvorum.server.node import Node
@@ -48,15 +49,16 @@ class V2Api:
         *,
         is_explicit: bool = False,
     ) -> None:
-        """``is_explicit``: ``--enable-v2`` is given, so the users of v3 do not guard this API."""
         v2, max_request_bytes = node.v2, node.options.max_request_bytes
         self._body_bytes: Final = max_request_bytes * V2_FORM_FACTOR + V2_FORM_OVERHEAD_BYTES
         responses = V2Responses(node.position, node.cluster.id)
         credentials = Credentials(v2, node.reader.catch_up, V2Passwords(passwords), log)
         v3 = V3Users(gate, passwords, node.reader.catch_up)
-        access = V2Access(credentials, None if is_explicit else v3, log, gate.refusals)
+        access = V2Access(credentials, v3, log, gate.refusals)
         self.access: Final = access
-        self.membership: Final = MembershipAccess(v3, access, node.reader.catch_up, node.position, log)
+        guard = V2Guard(gate, credentials, access)
+        v2.store.hub.on_users_changed = guard.update
+        self.membership: Final = MembershipAccess(v3, access, guard, node.reader.catch_up, node.position, log)
         """Decides whether a request may change members, for the v2 and the v3 API."""
         keys = KeyOperations(v2, responses, LongPolls(v2, responses, log))
         self._keys: Final = KeysHandler(

@@ -1,5 +1,6 @@
 """Builds the services of the v3 API, each from the parts of the node that it uses."""
 
+from collections.abc import Callable
 from typing import Final, final
 
 from kvorum.api.gate import DATA_METHODS, Gate
@@ -21,7 +22,9 @@ from kvorum.api.v3.service import Methods, Responder, Writes
 from kvorum.api.v3.watch import WatchService
 from kvorum.base import limits
 from kvorum.cluster.leader_transfer import LeaderTransfer
-from kvorum.errors import DATA_LOSS, EtcdError
+from kvorum.errors import DATA_LOSS, ERR_USER_EMPTY, UNAVAILABLE, EtcdError
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.server.integrity import WRONG_DATA
 from kvorum.server.node import Node
 from kvorum.server.passwords import PasswordHasher
@@ -49,12 +52,23 @@ class V3Api:
         )
         self._blocking_calls: Final = BlockingCalls(node.memory)
         self.streams.when_stopped(self._blocking_calls.stop)
+        gate.when_narrowed(self._end_calls_for_v2)
 
     def end_calls_for_data(self) -> None:
         """End the open watches and the waits for locks, because the member's data has turned out wrong."""
-        error = EtcdError(DATA_LOSS, WRONG_DATA)
-        self.streams.end(DATA_METHODS, error)
-        self._blocking_calls.end(DATA_METHODS, error)
+        self._end_calls(lambda call: call.method.startswith(DATA_METHODS), EtcdError(DATA_LOSS, WRONG_DATA))
+
+    def _end_calls_for_v2(self) -> None:
+        """End the calls that v2's authentication now keeps out. A client with a password then resumes."""
+        refusal = self._gate.v2_refusal
+        if refusal is not None:
+            self._end_calls(
+                lambda call: refusal(call) is not None, EtcdError(UNAVAILABLE, ERR_USER_EMPTY.message)
+            )
+
+    def _end_calls(self, is_affected: Callable[[UnaryCall | StreamCall], bool], error: EtcdError) -> None:
+        self.streams.end(is_affected, error)
+        self._blocking_calls.end(is_affected, error)
 
     def install_data(self, max_txn_ops: int) -> None:
         """Register the services for keys, watches, leases, locks and elections."""

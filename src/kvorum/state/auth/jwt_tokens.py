@@ -183,10 +183,6 @@ class JwtTokens:
     def keys(self, keys: JwtKeys) -> None:
         self._keys, self._keys_since = keys, self._wall_clock()
 
-    def are_signed_elsewhere(self) -> bool:
-        """Return whether only the public key is known."""
-        return self._keys.signing is None
-
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return the token's user, with the revision at which the token was issued; None if it is invalid."""
         try:

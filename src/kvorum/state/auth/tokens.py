@@ -32,9 +32,6 @@ class TokenProvider(Protocol):
     is_logged: bool
     """Whether a login needs a log entry, with random letters for the token."""
 
-    def are_signed_elsewhere(self) -> bool:
-        """Return whether the member only verifies tokens, which another service issues."""
-
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return the token's user, None if it is invalid; ``revision`` is the auth store's current one."""
 
@@ -104,10 +101,6 @@ class SimpleTokens:
 
     def __bool__(self) -> bool:
         return len(self._tokens) > 0
-
-    def are_signed_elsewhere(self) -> bool:
-        """Return False."""
-        return False
 
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return the token's user and restart the token's lifetime; None if it is invalid."""
@@ -185,10 +178,6 @@ class NoTokens:
     """No tokens (``--auth-token=''``): clients can authenticate only by certificate (etcd ``nop.go``)."""
 
     is_logged = False
-
-    def are_signed_elsewhere(self) -> bool:
-        """Return False."""
-        return False
 
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return None: tokens are disabled."""

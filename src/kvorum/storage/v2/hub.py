@@ -25,7 +25,6 @@ from kvorum.storage.v2.errors import EVENT_INDEX_CLEARED, RAFT_INTERNAL, V2Error
 from kvorum.storage.v2.event import DELETE, EXPIRE, V2Event
 from kvorum.storage.v2.paths import is_hidden
 
-_USERS: Final = "/2/"
 _SCANNED_AT_ONCE: Final = 10_000
 """Events that are compared with watchers after a snapshot. Each takes up to 2 µs."""
 
@@ -267,8 +266,6 @@ class WatcherHub:
                 break
             self.notify_at(key[:end], event, False)
         self.notify_at(key, event, False)
-        if key.startswith(_USERS):
-            self.on_users_changed()
 
     def notify_at(self, path: str, event: V2Event, deleted: bool) -> None:
         """Add an event to the watchers of ``path``. ``deleted``: the event has deleted ``path``, too."""

@@ -53,6 +53,8 @@ It is not final, so that tests can change it in compiled code."""
 NAMESPACES: Final = ("/0", "/1")
 _EARLIEST_EXPIRY: Final = 946_684_800 * NANOSECONDS
 """1 January 2000. An earlier expiry is ignored (etcd ``minExpireTime``)."""
+_USERS: Final = "/2/"
+"""The directory of users and roles."""
 _STEP_REMOVED: Final = 256
 """Nodes removed in one step, which takes a millisecond."""
 _STEP_FREED: Final = 2048
@@ -549,6 +551,8 @@ class V2Store:
             self._records.delete_event(dropped)
         if self.hub.count and not refresh:
             self.hub.notify(event)
+        if event.node.key.startswith(_USERS):
+            self.hub.on_users_changed()
         return event
 
     # --- loading -----------------------------------------------------------------------------------------
@@ -620,6 +624,7 @@ class V2Store:
         self.json_bytes = other.json_bytes
         self.listings.clear()
         self.hub.history = other.hub.history
+        self.hub.on_users_changed()
         self.changed_at = self._log_index()
         yield from _free_in_steps(old)
 

@@ -59,7 +59,7 @@ def test_top_names_the_clients_of_all_members_and_apis(kvorumctl, tmp_path):
             as_json = {"Content-Type": "application/json"}
             fetch(first, "PUT", "/v2/auth/users/root", '{"user":"root","password":"secret"}', as_json)
             assert fetch(first, "PUT", "/v2/auth/enable")[0] == 200
-            hidden = kvorumctl("--endpoints", first.endpoint, "top").stdout.decode()
+            hidden = kvorumctl("--endpoints", first.endpoint, "--user=root:secret", "top").stdout.decode()
     rows = {(row["address"], row["method"], row["prefix"]): row for row in found["rows"]}
     flood, watch = rows["127.0.0.1", "Range", "/flood/"], rows["127.0.0.1", "Watch", "/flood/"]
     assert (found["rows"][0], flood["members"]) == (flood, [second.name])

@@ -51,7 +51,7 @@ def write_old_data(member, client):
     client.delete(b"old/7")
     client.put(b"line\nbreak\x1b", value("odd"))
     v2_set(member, "/folder/colour", value="v2-green")
-    enable_v2_users(member)
+    enable_v2_users(member, guest=["/*"])  # which also keeps the v3 API open
     ctl = Etcdctl(member.endpoint)
     for words in ("user add root:secret", "user add alice:secret", "role add reader"):
         ctl.run(*words.split())

@@ -88,6 +88,8 @@ class RequestChecks(Interceptor):
                 size = len(message) + call.request.text_bytes()
                 self._gate.when_applied(early.index, partial(call.run_deferred, again), size)
                 return False
+        elif self._gate.v2_refusal is not None:
+            self._gate.check_by_v2(call)
         return True
 
     def _check_reading(self, method: str) -> None:
@@ -120,6 +122,8 @@ class RequestChecks(Interceptor):
             except EtcdError:
                 if self._rule != STREAM_KEYS:
                     raise
+        elif self._gate.v2_refusal is not None:
+            self._gate.check_by_v2(call)
         return self._call_handler(call)
 
     def _check_stream_again(self, call: StreamCall) -> Coroutine[Any, Any, None] | None:
