@@ -285,9 +285,10 @@ def test_a_duration_of_kvorum_needs_a_unit_as_in_a_flag(key, number):
 
 
 @pytest.mark.parametrize("number", [1, 7200, 999_999, -5])
-def test_a_duration_of_etcd_is_refused_if_it_is_absurd_as_nanoseconds(number):
-    with pytest.raises(ConfigError, match=rf"would be {number} nanoseconds.*write a unit"):
-        read(f"grpc-keepalive-interval: {number}")
+def test_a_duration_of_etcd_has_its_default_if_it_is_absurd_as_nanoseconds(number):
+    config, (warning,) = read(f"grpc-keepalive-interval: {number}")
+    assert config.grpc_keepalive_interval == 120 * MINUTE
+    assert f"would be {number} nanoseconds; write a unit" in warning["reason"]
     for text, value in (("0", 0), ("1000000", 1_000_000), ("7us", 7000)):
         assert read(f"grpc-keepalive-interval: {text}")[0].values["grpc-keepalive-interval"] == value
 
@@ -298,11 +299,13 @@ def test_a_duration_of_etcd_is_refused_if_it_is_absurd_as_nanoseconds(number):
         "data-dir: ${STATE}/etcd",
         "wal-dir: /mnt/${NAME}",
         "name: ${HOSTNAME}",
-        "audit-log: /var/log/${NAME}.log",
-        "log-outputs: [stderr, '/var/log/${NAME}.log']",
         "archive-url: s3://backups/${CLUSTER}",
     ],
 )
-def test_a_path_with_an_unexpanded_variable_is_refused(text):
+def test_an_unexpanded_variable_is_refused_where_a_new_member_would_put_data(text, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    config, _ = read(text)
     with pytest.raises(ConfigError, match=r"contains \$\{[A-Z]+\}, which nothing has expanded"):
-        read(text)[0].validate()
+        config.validate()
+    config.member_path.mkdir(parents=True)
+    config.validate()

@@ -7,6 +7,9 @@ from kvorum.config.sources import load
 from kvorum.telemetry.logging import Logger
 
 CLIENTS, PEERS = "client-transport-security:\n  ", "peer-transport-security:\n  "
+SECURE = "--listen-client-urls=https://127.0.0.1:1 --listen-peer-urls=https://127.0.0.1:2"
+EXPOSED = "--listen-client-urls=http://0.0.0.0:1"
+URLS = "listen-client-urls: https://0.0.0.0:1\nlisten-peer-urls: https://0.0.0.0:2\n"
 
 
 @pytest.fixture
@@ -26,21 +29,23 @@ def read(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("given", "meant"),
     [
-        ({"ETCD_CLIENT_CERT_AUHT": "true"}, "client-cert-auth"),
-        ({"ETCD_PEER_TRUSTED_CAFILE": "ca", "ETCD_PEER_CERT_FILE": "a"}, "peer-trusted-ca-file"),
-        ({"ETCD_ARCHIVE_RECIPIENTS": "age1"}, "archive-recipient"),
-        ({"ETCD_CA_FILE": "ca", "ETCD_CERT_FILE": "a"}, "trusted-ca-file"),
+        ({"ETCD_CLIENT_CERT_AUHT": "true", "flags": SECURE}, "client-cert-auth"),
+        ({"ETCD_CLIENT_CERT_AUHT": "true", "flags": f"{EXPOSED} --trusted-ca-file=ca"}, "client-cert-auth"),
+        ({"ETCD_PEER_TRUSTED_CAFILE": "ca", "flags": SECURE}, "peer-trusted-ca-file"),
+        ({"ETCD_TRUST_CA_FILE": "ca", "flags": SECURE}, "trusted-ca-file"),
+        ({"ETCD_CLIENT_CRLFILE": "list", "flags": f"{SECURE} --trusted-ca-file=ca"}, "client-crl-file"),
+        ({"ETCD_PEER_CERT_ALLOWED_CNS": "a", "flags": SECURE}, "peer-cert-allowed-cn"),
+        ({"ETCD_ARCHIVE_RECIPIENTS": "age1", "ETCD_ARCHIVE_URL": "file:///a"}, "archive-recipient"),
+        ({"ETCD_CA_FILE": "ca", "ETCD_CERT_FILE": "a", "flags": SECURE}, "trusted-ca-file"),
         ({"ETCD_DATADIR": "/data"}, "data-dir"),
         ({"ETCD_CONFIGFILE": __file__}, "config-file"),
         ({"file": "data_dir: /data"}, "data-dir"),
         ({"file": "name: a\nETCD_WAL_DIR: /wal"}, "wal-dir"),
-        ({"file": f"{CLIENTS}client-cert-auht: true"}, "client-cert-auth"),
-        ({"file": f"{CLIENTS}crl-file: list"}, "client-crl-file"),
+        ({"file": f"{URLS}{CLIENTS}client-cert-auht: true"}, "client-cert-auth"),
         ({"file": f"{CLIENTS}data-dir: /data"}, "data-dir"),
-        ({"file": f"{PEERS}peer-client-cert-auth: true"}, "peer-client-cert-auth"),
-        ({"file": f"{PEERS}ca-file: ca\n  cert-file: a"}, "peer-trusted-ca-file"),
-        ({"file": "peer-transport-securty:\n  cert-file: a"}, "peer-cert-file"),
-        ({"file": "name: a", "flags": "--client-cert-auth"}, "client-cert-auth"),
+        ({"file": f"{URLS}{CLIENTS}peer-client-cert-auth: true"}, "peer-client-cert-auth"),
+        ({"file": f"{URLS}peer-transport-securty:\n  trusted-ca-file: ca"}, "peer-trusted-ca-file"),
+        ({"file": URLS, "flags": "--client-cert-auth"}, "client-cert-auth"),
         ({"file": "name: a", "ETCD_DATA_DIR": "/data"}, "data-dir"),
     ],
 )
@@ -57,6 +62,11 @@ def test_an_ignored_setting_is_refused(read, given, meant):
         ),
         dict.fromkeys(("ETCD_CONF_FILE", "ETCD_ROOT_PASSWORD", "ETCD_CLIENT_PORT", "ETCD_PEER_PORT"), "x"),
         {"ETCD_CA_FILE": "ca"},
+        {"ETCD_CA_FILE": "ca", "flags": f"{SECURE} --auto-tls"},
+        {"ETCD_CLIENT_CERT_AUHT": "true", "ETCD_ARCHIVE_RECIPIENTS": "age1"},
+        {"ETCD_CLIENT_CERT_AUHT": "true", "flags": f"{SECURE} --trusted-ca-file=ca"},
+        {"ETCD_WALDIR": "/wal", "flags": "--data-dir=/data"},
+        {"file": URLS, "ETCD_CLIENT_CERT_AUTH": "False"},
         {"ETCD_CA_FILE": "ca", "ETCD_CERT_FILE": "a", "ETCD_TRUSTED_CA_FILE": "ca"},
         {"ETCD_DATADIR": "/data", "flags": "--data-dir=/data"},
         {"file": f"{PEERS}ca-file: ca\n  trusted-ca-file: ca"},
@@ -66,6 +76,16 @@ def test_an_ignored_setting_is_refused(read, given, meant):
 )
 def test_ordinary_leftovers_are_no_obstacle(read, given):
     assert read(**given).name == "default"
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_another_spelling_adds_to_etcds_own_keys_and_replaces_none(read, order):
+    keys = ["client-cert-auth: false", "peer-client-cert-auth: true", "cert-file: a", "peer-cert-file: b"]
+    keys += ["crl-file: list", "peer-cert-allowed-cn: c", "auto-tls: true", "peer-auto-tls: false"]
+    config = read(file=PEERS + "\n  ".join(keys[::order]))
+    tls = config.peer_tls
+    assert (tls.client_cert_auth, tls.cert_file, tls.crl_file, tls.allowed_cns) == (True, "a", "list", ("c",))
+    assert config.peer_auto_tls
 
 
 @pytest.mark.parametrize("typed", ['"data"', "data # the disk", "data\r", "data "])

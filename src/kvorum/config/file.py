@@ -2,9 +2,9 @@
 
 etcd converts the file to JSON and decodes that into Go's types. This module gives the same meaning to all
 that etcd accepts, and accepts more: a setting of text takes any value as it is typed, a duration may have
-Go's format (``100ms``) besides nanoseconds, and a number or a boolean may be in quotes. It only refuses a
-duration whose unit was evidently forgotten. The calling code reads the file. Source of behaviour: etcd
-``embed.ConfigFromFile``.
+Go's format (``100ms``) besides nanoseconds, and a number or a boolean may be in quotes. A duration whose
+unit was evidently forgotten is not taken as nanoseconds. The calling code reads the file. Source of
+behaviour: etcd ``embed.ConfigFromFile``.
 """
 
 import os
@@ -32,7 +32,15 @@ from kvorum.config.flags import (
     Value,
 )
 from kvorum.config.ignored import Ignored
-from kvorum.config.keys import ETCDS_KEYS, KEYS, KEYS_WITHOUT_EFFECT, SECTIONS, known_key, nearest_key
+from kvorum.config.keys import (
+    ETCDS_KEYS,
+    KEYS,
+    KEYS_WITHOUT_EFFECT,
+    OTHER_SPELLINGS,
+    SECTIONS,
+    known_key,
+    nearest_key,
+)
 from kvorum.config.typos import invisible_character
 from kvorum.config.yaml_values import Node, Scalar, plain_value, read_yaml
 from kvorum.telemetry.logging import Logger
@@ -45,6 +53,10 @@ _UNCHECKED: Final = REMOVED | {"discovery-fallback", "v2-deprecation"}
 
 class ConfigFileError(Exception):
     """The file is not a valid configuration."""
+
+
+class _ForgottenUnitError(ConfigFileError):
+    """One of etcd's durations is absurdly short. etcd starts with it, so the member uses the default."""
 
 
 def parse_config_file(
@@ -69,19 +81,20 @@ def parse_config_file(
             " settings; write each setting as 'key: value', with a plain space"
         )
     settings: dict[str, tuple[str, Value]] = {}
-    for key, item in _known_items(document, "", log, [] if ignored is None else ignored):
-        name = KEYS[key]
+    items = _known_items(document, "", log, [] if ignored is None else ignored)
+    for key, item in sorted(items, key=lambda pair: pair[0] in OTHER_SPELLINGS):
+        name = KEYS.get(key) or OTHER_SPELLINGS[key]
         try:
             value = _value(SETTINGS[name], key, item)
         except ConfigFileError as error:
-            if name not in _UNCHECKED:
+            if name not in _UNCHECKED and not isinstance(error, _ForgottenUnitError):
                 raise
             log.warn("key in the configuration file has no effect", key=key, reason=error)
             continue
-        if value is None:
+        if value is None or (key in OTHER_SPELLINGS and name in settings and settings[name][1]):
             continue
-        if key in ETCDS_KEYS:
-            log.warn("Kvorum reads this key, but etcd ignores it", key=key, key_of_etcd=ETCDS_KEYS[key])
+        if (key in ETCDS_KEYS or key in OTHER_SPELLINGS) and name in ETCDS_KEYS:
+            log.warn("Kvorum reads this key, but etcd ignores it", key=key, key_of_etcd=ETCDS_KEYS[name])
         settings[name] = key, value
     _check_data_dir({known_key(key): item for key, item in document.items()})
     return settings
@@ -167,7 +180,7 @@ def _value(flag: Flag, key: str, item: Node) -> Value | None:
 
 def _number(flag: Flag, key: str, item: Node) -> bool | int:
     kind, value = flag.kind, _unquoted(item)
-    if KEYS[key] in _UNCHECKED and isinstance(item, Scalar) and value != item.value:
+    if flag.name in _UNCHECKED and isinstance(item, Scalar) and value != item.value:
         raise ConfigFileError("its value is in quotes, which only releases of etcd without this key accept")
     if kind == BOOL:
         if isinstance(value, bool):
@@ -177,7 +190,7 @@ def _number(flag: Flag, key: str, item: Node) -> bool | int:
     needs_unit = kind == DURATION and "Kvorum only" in flag.group + flag.help  # as in a flag or a variable
     if type(value) is int and low <= value <= high and not needs_unit:
         if kind == DURATION and 0 < abs(value) < MILLISECOND:
-            raise ConfigFileError(f"{key} would be {value} nanoseconds; write a unit, as in {value}s")
+            raise _ForgottenUnitError(f"{key} would be {value} nanoseconds; write a unit, as in {value}s")
         return Duration(value) if kind == DURATION else value
     if kind == DURATION:
         with suppress(ValueError):

@@ -4,7 +4,7 @@ The keys are the fields of etcd's ``embed.Config`` from 3.4 to 3.7. Most have th
 compares this table with ``tests/facts/config_keys.csv``.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from kvorum.config.flag_table import DOCUMENTED
@@ -58,6 +58,20 @@ KEYS: Final[Mapping[str, str]] = {flag.name: flag.name for flag in DOCUMENTED} |
 ETCDS_KEYS: Final[Mapping[str, str]] = {name: key for key, name in _IRREGULAR.items()}
 """etcd's key for each setting whose name etcd ignores in a file."""
 
+
+def _spellings_of_port(port: str) -> Iterator[tuple[str, str]]:
+    for name in (*keys_of_port(port).values(), "peer-ca-file" if port == "peer" else "ca-file"):
+        for typed in (name, name.removeprefix(f"{port}-")):
+            if (key := f"{port}-transport-security.{typed}") not in KEYS:
+                yield key, name
+
+
+OTHER_SPELLINGS: Final[Mapping[str, str]] = dict((*_spellings_of_port("client"), *_spellings_of_port("peer")))
+"""The names of a port's flags inside its section, as in etcd's old samples and the guides that copy them.
+
+etcd 3.7 ignores them, so they only add what the keys of `KEYS` have not set.
+"""
+
 KEYS_WITHOUT_EFFECT: Final[Mapping[str, str]] = {
     "grpc-additional-server-options": "only a Go program can set them",
     f"{_CLIENT}.max-request-bytes": "the messages of discovery are small",
@@ -69,7 +83,7 @@ SECTIONS: Final = (
     "discovery-config", _CLIENT, f"{_CLIENT}.secure", f"{_CLIENT}.auth",
 )  # fmt: skip
 
-_FOLDED: Final = {key.lower(): key for key in (*KEYS, *KEYS_WITHOUT_EFFECT, *SECTIONS)}
+_FOLDED: Final = {key.lower(): key for key in (*KEYS, *OTHER_SPELLINGS, *KEYS_WITHOUT_EFFECT, *SECTIONS)}
 
 
 def known_key(typed: str) -> str:
@@ -85,5 +99,5 @@ def nearest_key(typed: str) -> str:
     last = folded.rpartition(".")[2]
     if last in KEYS and last not in ETCDS_KEYS:  # it is indented by mistake
         return last
-    key = _FOLDED[get_close_matches(folded, _FOLDED, n=1, cutoff=0)[0]]
+    key = _FOLDED[get_close_matches(folded, _FOLDED.keys() - OTHER_SPELLINGS.keys(), n=1, cutoff=0)[0]]
     return ETCDS_KEYS.get(key, key)

@@ -13,12 +13,14 @@ code 1. Source of behaviour: etcd ``server/embed/config.go`` and ``server/config
 import os
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from kvorum.base.duration import HOUR, SECOND, Duration, parse_duration
 from kvorum.base.golang import MAX_INT64, quote
+from kvorum.base.presence import exists
 from kvorum.base.urls import Url, check_bind_urls, check_host_urls, format_cluster, parse_cluster
 from kvorum.config.feature_gates import FeatureGates, setting
 from kvorum.config.flag_support import GATES_WITHOUT_EFFECT, NO_EFFECT, UNSUPPORTED
@@ -270,6 +272,13 @@ class Config:
         return layout.member_folder(Path(self.data_dir))
 
     @property
+    def is_new(self) -> bool:
+        """Whether the member has no data yet. It looks at the disk."""
+        with suppress(OSError, ValueError):  # the start reports a directory that cannot be used
+            return not exists(self.member_path)
+        return False
+
+    @property
     def wal_path(self) -> Path:
         """Folder of the WAL segments."""
         return layout.wal_folder(Path(self.data_dir), self.wal_dir)
@@ -442,14 +451,15 @@ class Config:
         self._refuse_unsupported()
 
     def _validate_paths(self) -> None:
-        """Refuse unexpanded variables, and file names that the locale cannot encode."""
+        """Refuse unexpanded variables where data would go, and file names that the locale cannot encode."""
         for name, value in {**self.values, "data-dir": self.data_dir}.items():
             if not name.endswith(("-dir", "-file", "-log", "log-outputs", "archive-url")):
                 continue
-            if variable := re.search(r"\$\{\w+[^}]*\}", str(value)):
+            variable = re.search(r"\$\{\w+[^}]*\}", str(value))
+            # An existing member has its data under the literal name, so a correction would start it empty.
+            if variable and name in ("data-dir", "wal-dir", "archive-url") and self.is_new:
                 raise ConfigError(
-                    f"--{name} contains {variable[0]}, which nothing has expanded; write its value instead,"
-                    " and rename any file or directory that already has this name"
+                    f"--{name} contains {variable[0]}, which nothing has expanded; write its value instead"
                 )
             if isinstance(value, str) and name != "archive-url":
                 try:

@@ -80,6 +80,7 @@ def load(
         sources = {name: _source(name, line.values) for name in given}
     others = {name: text for name, text in environment.items() if _OTHER_VARIABLES.fullmatch(name)}
     _warn_of_stray_text(others, "variable ", log)
+    _resolve_old_authorities(given, sources, line.values, log)
     for name, reason in _leftovers(given).items():
         if path or name not in line.values:
             log.warn("setting has no effect", source=sources[name], reason=reason)
@@ -173,6 +174,20 @@ def _nearest_variable(variable: str) -> dict[str, str]:
     known = [flag.environment for flag in FLAGS.values()]
     found = get_close_matches(variable, known, n=1, cutoff=0.85)
     return {"nearest-variable": found[0]} if found and found[0] != variable else {}
+
+
+def _resolve_old_authorities(
+    given: dict[str, Value], sources: dict[str, str], line: Mapping[str, Value], log: Logger
+) -> None:
+    """Take a variable or key ``ca-file`` as the trusted CA file of a port with TLS, as etcd 3.3 does."""
+    for twin in ("", "peer-"):
+        old, new = f"{twin}ca-file", f"{twin}trusted-ca-file"
+        if old in line or not given.get(old) or given.get(new) or not given.get(f"{twin}cert-file"):
+            continue
+        # Scripts also keep the CA for their clients in ETCD_CA_FILE, so that alone may mean either.
+        if twin or "config-file" in given or given.get("client-cert-auth"):
+            log.warn(f"--{old} is deprecated; use --{new}")
+            given[new], sources[new] = given.pop(old), sources[old]
 
 
 def _leftovers(given: Mapping[str, Value]) -> dict[str, str]:

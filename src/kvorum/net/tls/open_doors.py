@@ -1,4 +1,7 @@
-"""Refuses TLS settings that ask for a protection which the listeners would not give."""
+"""Refuses TLS settings that ask for a protection which the listeners would not give.
+
+A plain URL on a loopback address or a Unix socket is no open door, because no other host can reach it.
+"""
 
 from collections.abc import Sequence
 
@@ -16,17 +19,13 @@ def refuse_open_doors(kind: str, info: TlsInfo, urls: Sequence[Url]) -> None:
         f"--{kind}-crl-file": info.crl_file,
     }
     flag = next(filter(restrictions.get, restrictions), "")
-    if not (flag and urls):
-        return
-    if not any(url.secure for url in urls):
-        problem = f"has no effect, because no {kind} URL has TLS; write https in the URLs, or remove the flag"
-    elif exposed := exposed_urls(urls):
-        problem = f"has no effect at {exposed[0]}; write https or a loopback address, or remove the flag"
-    elif not info.trusted_ca_file:
-        problem = f"needs --{twin}trusted-ca-file, which says whose certificates count"
-    else:
-        return
-    raise TlsError(f"{flag} {problem}")
+    if flag and (exposed := exposed_urls(urls)):
+        raise TlsError(
+            f"{flag} has no effect at {exposed[0]}, which other hosts can reach without a certificate;"
+            " write https or a loopback address, or remove the flag"
+        )
+    if flag and not info.trusted_ca_file and any(url.secure for url in urls):
+        raise TlsError(f"{flag} needs --{twin}trusted-ca-file, which says whose certificates count")
 
 
 def refuse_unused_certificate(info: TlsInfo, urls: Sequence[Url], metrics_urls: Sequence[Url]) -> None:
