@@ -92,8 +92,6 @@ def context_for(tls: Tls, protocol: str) -> ssl.SSLContext:
         context = client_context(info, protocol)
     except TlsError as error:
         raise error.__cause__ or ssl.SSLError(ssl.SSL_ERROR_SSL, str(error)) from None
-    if ca and not getattr(context, "authorities", True):
-        raise ssl.SSLError(ssl.SSL_ERROR_SSL, f"{ca}: the file has no certificate in the PEM format")
     if (key_log := os.environ.get("SSLKEYLOGFILE")) and not sys.flags.ignore_environment:
         context.keylog_filename = key_log  # as in ssl.create_default_context
     return context

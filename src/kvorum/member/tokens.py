@@ -9,14 +9,13 @@ files only at the start.
 from __future__ import annotations
 
 import asyncio
-import os
-import stat
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, final
 
+from kvorum.net.tls.files import readable_by_others
 from kvorum.net.tls.pem import blocks_of, text_of
-from kvorum.runtime.system.regular_files import read_file
+from kvorum.runtime.system.regular_files import check_reloadable, read_file, stamp_of
 from kvorum.runtime.timers import next_period
 from kvorum.state.auth.tokens import SIMPLE, NoTokens, TokenOptionsError, TokenProvider, parse_token_options
 from kvorum.telemetry.logging import Logger
@@ -28,9 +27,6 @@ JWT_KEY_CHECK_SECONDS: Final = 1.0
 """How often the JWT key files are checked for changes (etcd: only at startup)."""
 
 _NAMES: Final = ("pub-key", "priv-key")
-
-Stamp = tuple[tuple[int, int, int, int], ...]
-"""Times, size and inode of each file. It differs if a file has changed, or has other permissions."""
 
 
 @final
@@ -80,13 +76,12 @@ class Tokens:
     def _paths(self) -> list[str]:
         return [self._options[name] for name in _NAMES if self._options.get(name)]
 
-    def _file_stamp(self) -> Stamp:
-        looked = map(os.stat, self._paths())
-        return tuple((one.st_mtime_ns, one.st_ctime_ns, one.st_size, one.st_ino) for one in looked)
+    def _file_stamp(self) -> list[object]:
+        return list(map(stamp_of, self._paths()))
 
     def _warn_about_readable_key(self) -> None:
         path = self._options.get("priv-key")
-        if path and os.stat(path).st_mode & stat.S_IROTH:
+        if path and readable_by_others(path):
             self._log.warn(
                 "the private key of the auth tokens is readable by all users of this machine", path=path
             )
@@ -123,6 +118,9 @@ class Tokens:
 
     def _changed_keys(self) -> JwtKeys | None:
         """Return the keys if a file has changed."""
-        known, self._stamp = self._stamp, ()  # a file that was missing counts as changed
-        self._stamp = self._file_stamp()
-        return None if self._stamp == known else self._read_keys()
+        known, self._stamp = self._stamp, self._file_stamp()
+        if self._stamp == known:
+            return None
+        for path in self._paths():
+            check_reloadable(path)
+        return self._read_keys()

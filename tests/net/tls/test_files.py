@@ -1,5 +1,6 @@
 """PEM files load as people save them. An error names the file and the cause."""
 
+import base64
 import codecs
 import os
 import textwrap
@@ -56,7 +57,7 @@ def test_saved_files_load(form, in_memory, tmp_path, monkeypatch):
     assert all(are_done)
     assert server.session.context._msg_callback is None, "it would run for each record"
     own = Certificate.parse(pair.certificate.public_bytes(Encoding.DER))
-    assert RevocationList.load(revoked).refusal((own,)).endswith("revoked")
+    assert RevocationList.load(revoked).revocation((own,)).endswith("revoked")
 
 
 @pytest.mark.parametrize("form", FORMS)
@@ -80,7 +81,15 @@ def test_an_authority_that_is_commented_out_is_not_trusted(tmp_path):
 @pytest.mark.parametrize(
     ("name", "spoil", "cause"),
     [
-        ("ca", lambda data: data[:200], "no complete CERTIFICATE block"),
+        ("ca", lambda data: data[:200], "truncated or damaged"),
+        ("ca", lambda _: b"", "is empty"),
+        ("ca", base64.b64encode, "still encoded in Base64"),
+        ("ca", lambda data: data + base64.encodebytes(data), "still encoded in Base64"),
+        ("ca", lambda data: data[:200] + data, "truncated or damaged"),
+        ("ca", lambda data: data + data.replace(b"\nM", b"\n*", 1), "only 1 of its 2"),
+        ("ca", lambda _: b"<html>404</html>", "no certificate in the PEM format"),
+        ("ca", lambda _: root().key_text, "no certificate in the PEM format"),
+        ("cert", lambda data: data + data[:200], "only 1 of its 2"),
         ("ca", lambda data: data[:100] + data[165:], "malformed certificate"),
         ("cert", lambda data: data[:100] + data[165:], "malformed certificate"),
         ("cert", lambda _: root().der, "failed to find any PEM data"),
@@ -100,6 +109,14 @@ def test_an_error_names_the_file_and_the_cause(name, spoil, cause, tmp_path, mon
     with pytest.raises(OSError) as of_client:
         context_for(Tls("ca", "cert", "key"), "h2")
     assert str(of_client.value) == str(of_member.value)
+
+
+def test_a_bundle_that_is_cut_anywhere_in_a_later_certificate_is_refused(tmp_path):
+    first, second = text([root()]), text([root()]).rstrip()
+    for length in range(1, len(second)):
+        (tmp_path / "ca").write_bytes(first + second[:length])
+        with pytest.raises(TlsError, match="ca: the file is truncated"):
+            read_certificates(str(tmp_path / "ca"))
 
 
 def test_the_start_names_certificates_that_cannot_be_used(tmp_path):

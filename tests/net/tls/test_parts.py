@@ -1,9 +1,11 @@
 """The parts without connections: hellos, names, certificates, error texts, policies."""
 
 import asyncio
+import base64
 import contextlib
 import ssl
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 
 import dns.resolver
@@ -198,18 +200,30 @@ def test_revocation_lists(encoding: Encoding, tmp_path: Path) -> None:
     revoked, good = authority.issue("revoked"), authority.issue("good")
     found = RevocationList.load(str(authority.revoke([revoked], encoding, "list")))
     bad, fine = (Certificate.parse(pair.certificate.public_bytes(Encoding.DER)) for pair in (revoked, good))
-    assert found.refusal((fine,)) == ""
-    assert found.refusal((fine, bad)) == f"transport: certificate serial {revoked.serial_hex} revoked"
-    (tmp_path / "list").write_bytes(b"-----BEGIN X509 CRL-----\nx\n-----END X509 CRL-----\n")
-    assert RevocationList.load(str(tmp_path / "list")).refusal((fine,)) == "x509: malformed crl"
+    assert found.revocation((fine,)) == ""
+    assert found.revocation((fine, bad)) == f"transport: certificate serial {revoked.serial_hex} revoked"
+    data = (path := tmp_path / "list").read_bytes()
+    for spoilt in (b"", data[:-30], base64.b64encode(data), data + data[:100]):
+        path.write_bytes(spoilt)
+        with pytest.raises(TlsError, match=r"/list: (the file|x509: malformed crl)"):
+            RevocationList.load(str(path))
 
 
-def test_a_revocation_list_of_an_unknown_version_refuses_all_certificates(tmp_path: Path) -> None:
+def test_each_revocation_list_of_a_file_applies(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    revoked = authority.issue("revoked")
+    lists = [authority.revoke(pairs, Encoding.PEM, "list").read_bytes() for pairs in ([], [revoked])]
+    (tmp_path / "list").write_bytes(b"".join(lists))
+    shown = Certificate.parse(revoked.certificate.public_bytes(Encoding.DER))
+    assert RevocationList.load(str(tmp_path / "list")).revocation((shown,)).endswith("revoked")
+
+
+def test_a_revocation_list_of_an_unknown_version_is_an_error(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     path = authority.revoke([], Encoding.DER, "list")
     path.write_bytes(path.read_bytes().replace(b"\x02\x01\x01", b"\x02\x01\x02", 1))
-    shown = Certificate.parse(authority.issue("good").certificate.public_bytes(Encoding.DER))
-    assert RevocationList.load(str(path)).refusal((shown,)) == "x509: malformed crl"
+    with pytest.raises(TlsError, match="list: x509: malformed crl"):
+        RevocationList.load(str(path))
 
 
 def test_creating_self_signed_certificates(tmp_path: Path) -> None:
@@ -247,12 +261,14 @@ def test_every_certificate_in_the_authority_file_is_trusted(tmp_path: Path) -> N
     assert two.version() == "TLSv1.3"
 
 
-def test_an_empty_authority_file(tmp_path: Path) -> None:
+def test_an_empty_authority_file_is_accepted_only_if_nothing_is_verified(tmp_path: Path) -> None:
     pair = Authority(tmp_path).issue("leaf")
     (tmp_path / "empty").write_bytes(b"")
     (tmp_path / "broken").write_text("-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----\n")
     info = TlsInfo(str(pair.cert), str(pair.key), trusted_ca_file=str(tmp_path / "empty"))
-    assert server_context(info).cert_store_stats()["x509"] == 0
+    with pytest.raises(TlsError, match="empty: the file is empty"):
+        client_context(info)
+    assert client_context(replace(info, self_signed=True)).cert_store_stats()["x509"] == 0
     with pytest.raises(TlsError, match="x509: malformed certificate"):
         server_context(TlsInfo(str(pair.cert), str(pair.key), trusted_ca_file=str(tmp_path / "broken")))
 

@@ -3,12 +3,14 @@
 import asyncio
 import contextlib
 import os
+import re
 import socket
 import ssl
 import threading
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 from cryptography import x509
@@ -166,12 +168,14 @@ def test_revoked_while_it_runs(
     member.wait_log(f"transport: certificate serial {client_pair.serial_hex} revoked")
     revoked.write_bytes(b"not a list")
     other = authority.context(authority.issue("another"))
-    wait_until(lambda: shown(member, other) is None, "nobody is let in by a list that cannot be read")
+
+    def keeps_the_old_list(cause: str) -> bool:
+        assert (shown(member, context), shown(member, other) is None) == (None, False)
+        return cause in member.log_tail()
+
+    wait_until(lambda: keeps_the_old_list(f"{revoked}: x509: malformed crl"), "a warning")
     os.unlink(revoked)
-    member.wait_log("x509: malformed crl")
-    wait_until(
-        lambda: shown(member, other) is None and "no such file" in member.log_tail(), "nor by none at all"
-    )
+    wait_until(lambda: keeps_the_old_list("no such file"), "a warning")
     authority.revoke([], Encoding.DER, "revoked")
     wait_until(lambda: shown(member, context) is not None, "an answer")
 
@@ -182,6 +186,26 @@ def test_another_authority(member: Member, authority: Authority, client_pair: Pa
     assert shown(member, newcomer) is None
     authority.path.write_bytes(other.path.read_bytes())
     wait_until(lambda: shown(member, newcomer) is not None, "the new authority's client is let in")
+
+
+def test_damaged_files_are_problems_and_the_old_ones_stay_in_use(
+    member: Member, authority: Authority, client_pair: Pair, revoked: Path, tmp_path: Path
+) -> None:
+    context = authority.context(client_pair)
+    whole = {path: path.read_bytes() for path in (authority.path, revoked)}
+
+    def problems() -> set[str]:
+        with urlopen(f"{member.url}/metrics", context=context) as response:
+            text = response.read().decode()
+        return set(re.findall(r'^kvorum_problem\{.*"(tls-files|revocation-list)".* 1$', text, re.MULTILINE))
+
+    authority.path.write_bytes(Authority(tmp_path / "new").path.read_bytes() + whole[authority.path][:200])
+    revoked.write_bytes(b"")
+    wait_until(lambda: len(problems()) == 2, "both problems")
+    member.wait_log(f"{authority.path}: the file is truncated")
+    for path, data in whole.items():
+        path.write_bytes(data)
+    wait_until(lambda: not problems(), "their end")
 
 
 def test_a_client_with_renewed_certificates(member: Member, authority: Authority, client_pair: Pair) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from kvorum.config.settings import ConfigError
 from kvorum.config.sources import load
@@ -33,6 +34,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     authority = Authority(directory)
     authority.issue("server")
     authority.issue("other")
+    authority.revoke([], Encoding.PEM, "crl")
     (directory / "empty").write_bytes(b"")
     (directory / "odd").write_text("-----BEGIN THING-----\nAAAA\n-----END THING-----\n" * 2)
     (directory / "broken").write_text("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
@@ -181,8 +183,10 @@ OPEN_DOORS = [
     (["--auto-tls", "--listen-client-urls=http://0.0.0.0:1"], "--auto-tls has no effect"),
     (["--auto-tls", "--client-cert-auth"], "needs --trusted-ca-file"),
     ([*PEER_SERVED, "--peer-client-cert-auth"], "needs --peer-trusted-ca-file"),
-    (["--peer-client-cert-auth", "--peer-trusted-ca-file=authority.pem"], "no peer URL has TLS"),
-    ([*TRUSTED, "--client-cert-auth", "--listen-client-urls=http://127.0.0.1:1"], "no client URL has TLS"),
+    (["--peer-client-cert-auth", "--peer-trusted-ca-file=authority.pem"], ""),
+    (["--peer-client-cert-auth", "--listen-peer-urls=http://0.0.0.0:2"], "at http://0.0.0.0:2"),
+    ([*TRUSTED, "--client-cert-auth", "--listen-client-urls=http://127.0.0.1:1"], ""),
+    (["--client-cert-auth", "--listen-client-urls=http://0.0.0.0:1"], "at http://0.0.0.0:1"),
     ([*TRUSTED, "--client-cert-auth", "--listen-client-http-urls=http://0.0.0.0:3"], "at http://0.0.0.0:3"),
     (
         [*TRUSTED, "--client-cert-auth", "--listen-client-urls=https://0.0.0.0:1,http://10.0.0.1:3"],
@@ -201,7 +205,7 @@ def test_a_demand_for_certificates_takes_effect_or_is_refused(flags, error, dire
     served = [] if "--auto-tls" in flags else SERVED
     given = [*standard(1, 2, tmp_path / "d"), *served, *(flag.format(peer=2) for flag in flags)]
     with pytest.raises(SecurityError, match=error) if error else nullcontext():
-        assert Security(load(given, {}, Logger([])), Logger([])).clients
+        assert Security(load(given, {}, Logger([])), Logger([])).to_peers
 
 
 def warnings(member: Member) -> list[dict[str, object]]:

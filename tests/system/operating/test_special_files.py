@@ -47,44 +47,18 @@ def test_a_pipe_among_the_data_ends_the_start(name: str, stopped: Path, tmp_path
     check_refused(Member(process.kvorum(), data), data / name)
 
 
-@pytest.mark.parametrize(
-    ("flag", "scheme"),
-    [
-        ("--config-file={}", "http"),
-        ("--cert-file={0} --key-file={0}", "https"),
-        ("--auth-token=jwt,pub-key={},sign-method=RS256", "http"),
-    ],
-)
-def test_a_pipe_that_a_flag_names_ends_the_start(flag: str, scheme: str, tmp_path: Path) -> None:
-    pipe = tmp_path / "pipe"
-    os.mkfifo(pipe)
-    member = Member(process.kvorum(), tmp_path / "d", flags=flag.format(pipe).split(), client_scheme=scheme)
-    check_refused(member, pipe)
-
-
-def test_only_regular_files_are_opened(tmp_path: Path) -> None:
+def test_an_error_says_what_a_path_leads_to(tmp_path: Path) -> None:
     file, device, dangling = tmp_path / "file", tmp_path / "device", tmp_path / "dangling"
     file.write_bytes(b"content")
     device.symlink_to("/dev/zero")
     dangling.symlink_to("nothing")
     check_regular(str(file))
-    for path, problem in (
-        (device, "Not a regular file"),
-        (dangling, "No such"),
-        (tmp_path, "Is a directory"),
+    for path, problem, in_reading in (
+        (device, "Not a regular file", "File too large"),
+        (dangling, "No such", "No such"),
+        (tmp_path, "Is a directory", "Is a directory"),
     ):
-        for look in (check_regular, read_file):
-            with pytest.raises(OSError, match=problem):
-                look(str(path))
-
-
-def test_a_shell_may_pass_a_file_as_a_pipe(tmp_path: Path) -> None:
-    (tmp_path / "file").write_bytes(b"content")
-    assert read_file(str(tmp_path / "file")) == b"content"
-    read, write = os.pipe()
-    os.write(write, b"piped")
-    os.close(write)
-    assert read_file(f"/dev/fd/{read}") == b"piped"
-    os.close(read)
-    with pytest.raises(OSError, match="File too large"):
-        read_file("/dev/zero")
+        with pytest.raises(OSError, match=problem):
+            check_regular(str(path))
+        with pytest.raises(OSError, match=in_reading):
+            read_file(str(path))

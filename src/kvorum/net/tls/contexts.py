@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, cast, final
 
 from kvorum.net.tls.certificate import go_strings
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_of_chain
-from kvorum.net.tls.files import load_pair, machine_authorities, read_certificates
+from kvorum.net.tls.files import load_pair, machine_authorities, read_certificates, read_file
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.names import check_cipher_suites, check_versions, set_cipher_suites, set_versions
 
@@ -74,7 +74,7 @@ def client_context(
     chain = [] if info.empty else load_pair(context, *info.client_files)
     if isinstance(context, ClientContext):
         context.authorities, context.info = _authorities(context, info, ssl.Purpose.SERVER_AUTH), info
-    elif info.trusted_ca_file:
+    elif info.trusted_ca_file and read_file(info.trusted_ca_file):  # it only completes the own chain
         _authorities(context, info, ssl.Purpose.SERVER_AUTH)
     context.set_alpn_protocols([protocol])
     if is_monitored:

@@ -12,7 +12,7 @@ from typing import Final
 
 from kvorum.net.tls.info import TlsError
 from kvorum.net.tls.lazy_x509 import load_certificate
-from kvorum.net.tls.pem import Block, as_file, blocks_of, text_of
+from kvorum.net.tls.pem import Block, as_file, blocks_of, damage_of, text_of
 from kvorum.runtime.system import regular_files
 
 _READABLE_BY_OTHERS: Final = 0o004
@@ -47,12 +47,19 @@ def readable_by_others(path: str) -> bool:
         return False
 
 
+def check_whole(path: str, data: bytes) -> None:
+    """Raise TlsError if a file is empty or damaged. Go would use the rest, and fail at each handshake."""
+    if damage := damage_of(data):
+        raise TlsError(f"{path}: {damage}")
+
+
 def read_certificates(path: str) -> list[bytes]:
-    """Return the certificates of a file as DER; none if it is not PEM, as in Go. Raises TlsError."""
+    """Return the certificates of a file as DER. Raises TlsError unless it has some, and all are whole."""
     data = read_file(path)
+    check_whole(path, data)
     found = _certificates(path, blocks_of(data))
-    if not found and b"-----BEGIN" in data:
-        raise TlsError(f"{path}: x509: malformed certificate: the file has no complete CERTIFICATE block")
+    if not found:
+        raise TlsError(f"{path}: the file has no certificate in the PEM format")
     return [block.der for block in found]
 
 
@@ -94,6 +101,7 @@ def load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> list[by
     if key.kind.startswith("ENCRYPTED"):
         remedy = "store it without a passphrase (openssl pkey)"
         raise TlsError(f"{key_file}: the key is encrypted; {remedy}")
+    check_whole(cert_file, data[cert_file])
     try:
         with (
             _clean(cert_file, data[cert_file], certificates) as cert_path,

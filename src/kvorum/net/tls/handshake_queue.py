@@ -80,10 +80,18 @@ class ServerTls:
     The revocation list is reloaded on its own, so that it also changes while a renewal is half done.
     """
 
-    def __init__(self, info: TlsInfo, context: FileSource[ssl.SSLContext], *, check_addresses: bool) -> None:
+    def __init__(
+        self,
+        info: TlsInfo,
+        context: FileSource[ssl.SSLContext],
+        *,
+        check_addresses: bool,
+        log: Logger | None = None,
+    ) -> None:
         self.info: Final = info
+        self._log: Final = log
         self.context: Final = context
-        self.revoked: Final = FileSource((info.crl_file,), self._load_revoked, lambda error: None)
+        self.revoked: Final = FileSource((info.crl_file,), self._load_revoked, self._keep_revoked)
         self.connected: Final = ConnectedClients()
         self.check_addresses: Final = check_addresses
         """Whether a client's certificate must be valid for the client's address (on the peer port)."""
@@ -108,13 +116,18 @@ class ServerTls:
         return forget
 
     def close_revoked(self) -> None:
-        """Close the connections whose certificates were revoked. An unreadable list closes none."""
+        """Close the connections whose certificates were revoked."""
         for transport, shown in list(self._open.items()):
             if self.revoked.latest.revocation(shown):
                 transport.abort()
 
     def _load_revoked(self) -> RevocationList:
         return RevocationList.load(self.info.crl_file) if self.info.crl_file else RevocationList(frozenset())
+
+    def _keep_revoked(self, error: Exception) -> None:
+        self.revoked.latest.problem = str(error)
+        if self._log is not None:
+            self._log.warn("failed to reload the revocation list; keeping the old one", error=error)
 
     @staticmethod
     def load(info: TlsInfo, log: Logger, *, check_addresses: bool = False) -> "ServerTls":
@@ -127,7 +140,9 @@ class ServerTls:
 
         files = (info.cert_file, info.key_file, info.trusted_ca_file)
         check = check_addresses and not info.skip_client_san_verify
-        return ServerTls(info, FileSource(files, lambda: server_context(info), failed), check_addresses=check)
+        return ServerTls(
+            info, FileSource(files, lambda: server_context(info), failed), check_addresses=check, log=log
+        )
 
 
 @final
@@ -612,7 +627,7 @@ class PendingHandshake(asyncio.Protocol):
         assert channel is not None
         assert transport is not None
         if self._certificates:
-            refusal = self._queue.tls.revoked.latest.refusal(self._certificates)
+            refusal = self._queue.tls.revoked.latest.revocation(self._certificates)
             if refusal:
                 self.refuse(refusal)
                 return

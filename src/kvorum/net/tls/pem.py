@@ -17,6 +17,10 @@ _BLOCK: Final = re.compile(
     rb"(?:^|(?<=-----))[ \t]*-----BEGIN ([A-Z0-9 #]+)-----(?>(.*?)-----)END \1-----",
     re.MULTILINE | re.DOTALL,
 )
+_BEGINNING: Final = re.compile(rb"(?:^|(?<=-----))[ \t]*-----BEGIN|^-{1,5}(?:B|BE|BEG|BEGI)?\Z", re.MULTILINE)
+"""The first line of a block, or what is left of it at the end of a file."""
+_ENCODED: Final = re.compile(rb"(?:^|(?<=-----))[ \t\"']*LS0tLS1CRUdJTi", re.MULTILINE)
+"""``-----BEGIN`` in Base64, as in a secret of Kubernetes."""
 _LINE_BYTES: Final = 64
 
 
@@ -37,15 +41,32 @@ class Block(NamedTuple):
 
 def blocks_of(data: bytes) -> list[Block]:
     """Return the blocks of a file. As in Go, one that is damaged or commented out is skipped."""
-    text = data.decode(json.detect_encoding(data), "replace")  # the text between blocks may be any bytes
     blocks = []
-    for kind, body in _BLOCK.findall(text.replace("\ufeff", "").replace("\r", "\n").encode()):
+    for kind, body in _BLOCK.findall(_plain(data)):
         if b"Proc-Type: 4,ENCRYPTED" in body:
             blocks.append(Block("ENCRYPTED PRIVATE KEY", b""))
             continue
         with suppress(ValueError):
             blocks.append(Block(kind.decode(), base64.b64decode(b"".join(body.split()), validate=True)))
     return blocks
+
+
+def damage_of(data: bytes) -> str:
+    """Return why `blocks_of` lacks a part of a file, or "" if nothing shows that."""
+    text = _plain(data)
+    if not text.strip():
+        return "the file is empty"
+    if _ENCODED.search(text):
+        return "the file has PEM data that is still encoded in Base64; decode it with base64 -d"
+    begun, complete = len(_BEGINNING.findall(text)), len(blocks_of(data))
+    if begun > complete:
+        return f"the file is truncated or damaged: only {complete} of its {begun} PEM blocks can be read"
+    return ""
+
+
+def _plain(data: bytes) -> bytes:
+    text = data.decode(json.detect_encoding(data), "replace")  # the text between blocks may be any bytes
+    return text.replace("\ufeff", "").replace("\r", "\n").encode()
 
 
 def text_of(blocks: Sequence[Block]) -> bytes:

@@ -1,7 +1,7 @@
 """Certificate revocation lists, PEM or DER (RFC 5280 section 5).
 
 As in etcd, a list is only a set of serial numbers. Its signature, issuer and dates are ignored, and it
-applies to every certificate. If a list cannot be read, all certificates are refused.
+applies to every certificate. A file may have several lists.
 """
 
 from contextlib import suppress
@@ -9,37 +9,35 @@ from typing import Final, final
 
 from kvorum.net.tls.certificate import Certificate
 from kvorum.net.tls.expiry.dates import CertificateExpiry
-from kvorum.net.tls.files import read_file
+from kvorum.net.tls.files import check_whole, read_file
 from kvorum.net.tls.info import TlsError
 from kvorum.net.tls.lazy_x509 import x509
 from kvorum.net.tls.pem import blocks_of
 
+_DER_SEQUENCE: Final = b"\x30"
+
 
 @final
 class RevocationList:
-    """The serial numbers of one file, or the error that prevented reading it."""
+    """The serial numbers of one file."""
 
-    def __init__(
-        self, serials: frozenset[int], problem: str = "", expiry: CertificateExpiry | None = None
-    ) -> None:
+    def __init__(self, serials: frozenset[int], expiry: CertificateExpiry | None = None) -> None:
         self._serials: Final = serials
-        self.problem: Final = problem
         self.expiry: Final = expiry
         """The date of the next update, if the list has one. It is only reported."""
+        self.problem = ""
+        """Why the present file cannot replace this list, or "" if nothing has failed."""
 
     @staticmethod
     def load(path: str) -> "RevocationList":
-        """Read a file. Never raises."""
+        """Read a file. Raises TlsError."""
+        data = read_file(path)
+        if not data.startswith(_DER_SEQUENCE):
+            check_whole(path, data)
         try:
-            return _parse(read_file(path), path)
-        except TlsError as error:
-            return RevocationList(frozenset(), str(error))
+            return _parse(data, path)
         except Exception:  # cryptography has errors that are not ValueError, such as InvalidVersion
-            return RevocationList(frozenset(), "x509: malformed crl")
-
-    def refusal(self, certificates: tuple[Certificate, ...]) -> str:
-        """Return why a new connection with these certificates is refused, or "" if it is not."""
-        return self.problem or self.revocation(certificates)
+            raise TlsError(f"{path}: x509: malformed crl") from None
 
     def revocation(self, certificates: tuple[Certificate, ...]) -> str:
         """Return which of these certificates the list names, or "" if it names none."""
@@ -50,10 +48,12 @@ class RevocationList:
 
 
 def _parse(data: bytes, path: str) -> RevocationList:
-    der = next((block.der for block in blocks_of(data) if block.kind == "X509 CRL"), data)
-    parsed, expiry = x509.load_der_x509_crl(der), None
-    with suppress(ValueError):  # a list with malformed dates still applies
-        if parsed.next_update_utc is not None:
-            begin, end = int(parsed.last_update_utc.timestamp()), int(parsed.next_update_utc.timestamp())
-            expiry = CertificateExpiry("", path, "", end, begin_seconds=begin, kind="crl")
-    return RevocationList(frozenset(entry.serial_number for entry in parsed), expiry=expiry)
+    encoded = [block.der for block in blocks_of(data) if block.kind == "X509 CRL"] or [data]
+    lists, expiries = [x509.load_der_x509_crl(der) for der in encoded], []
+    for one in lists:
+        with suppress(ValueError):  # a list with malformed dates still applies
+            if one.next_update_utc is not None:
+                begin, end = int(one.last_update_utc.timestamp()), int(one.next_update_utc.timestamp())
+                expiries.append(CertificateExpiry("", path, "", end, begin_seconds=begin, kind="crl"))
+    serials = frozenset(entry.serial_number for one in lists for entry in one)
+    return RevocationList(serials, min(expiries, key=lambda expiry: expiry.end_seconds, default=None))

@@ -9,11 +9,11 @@ last valid set of files stays in use, and the log reports the error in etcd's wo
 """
 
 import asyncio
-import os
 from collections.abc import Callable, Sequence
 from typing import Final, Generic, TypeVar, final
 
 from kvorum.runtime.system.own_thread import in_own_thread
+from kvorum.runtime.system.regular_files import check_reloadable, stamp_of
 
 TLS_FILES_CHECK_SECONDS: Final = 1.0
 """How old the last check of all TLS files may be when a handshake begins (etcd reads them each time)."""
@@ -28,7 +28,7 @@ class FileSource(Generic[T]):
     """A value that is made from files, and made again when one of them changes.
 
     Args:
-        files: their paths; empty ones are ignored.
+        files: their paths; empty ones are ignored. A pipe never changes, because it is read once.
         load: makes the value. It runs in a thread, except the first time.
         failed: called once, on the event loop, for each new error of ``load``.
 
@@ -41,7 +41,7 @@ class FileSource(Generic[T]):
         self._files: Final = tuple(filter(None, files))
         self._load: Final = load
         self._failed: Final = failed
-        self._seen = _stamps(self._files)
+        self._seen = self._stamps()
         self._looked_at = float("-inf")
         self._checking: asyncio.Future[None] | None = None
         self.failure = ""
@@ -57,7 +57,7 @@ class FileSource(Generic[T]):
 
     def is_stale(self) -> bool:
         """Return whether a check could change ``latest`` or ``failure``. It blocks."""
-        return bool(self.failure) or _stamps(self._files) != self._seen
+        return self._stamps() != self._seen
 
     async def fresh(self) -> T:
         """Return the newest value. It is at most a second old if the file system answers in time."""
@@ -79,6 +79,7 @@ class FileSource(Generic[T]):
                 self._seen, self.latest = changed
             self.failure = ""
         except Exception as error:
+            self._seen = None  # load again at the next check, even if the former files return
             if str(error) != self.failure:
                 self.failure = str(error)
                 self._failed(error)
@@ -87,20 +88,12 @@ class FileSource(Generic[T]):
             self._checking = None
 
     def _changed(self) -> tuple[object, T] | None:
-        stamps = _stamps(self._files)
-        return None if stamps == self._seen else (stamps, self._load())
+        stamps = self._stamps()
+        if stamps == self._seen:
+            return None
+        for path in self._files:
+            check_reloadable(path)
+        return stamps, self._load()
 
-
-def _stamps(files: Sequence[str]) -> object:
-    """Return values that change when a file is written or replaced, or gets other permissions."""
-    found: list[tuple[int, ...] | None] = []
-    for path in files:
-        try:
-            status = os.stat(path)
-        except OSError:
-            found.append(None)
-        else:
-            found.append(
-                (status.st_mtime_ns, status.st_ctime_ns, status.st_ino, status.st_size, status.st_dev)
-            )
-    return found
+    def _stamps(self) -> object:
+        return list(map(stamp_of, self._files))
