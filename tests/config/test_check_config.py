@@ -12,6 +12,8 @@ from kvorum.config.sources import load
 from kvorum.telemetry.logging import Logger
 from tests.config.test_like_etcd import run
 from tests.support.certificates import DAY, Authority
+from tests.system.docs.guides.reader import follow
+from tests.system.docs.pages import page, page_commands
 
 
 def check(folder, *flags, **variables):
@@ -76,6 +78,61 @@ def test_the_flags_of_self_repair_are_explained(tmp_path):
     assert "joins the cluster of b." in joins
     assert "default.etcd/set-aside" in repairs
     assert "unreachable for 1h0m0s" in removes
+
+
+def test_the_check_says_what_it_has_read(tmp_path):
+    (tmp_path / "f").write_text("name: a")
+    done, _ = check(tmp_path, "--experimental-max-learners=2", ETCD_NAME="a", ETCD_DATA_DIR="d", ETCD_OWN="x")
+    assert "checking 1 setting from flags and 2 settings from ETCD_ variables;" in done.stderr
+    done, _ = check(tmp_path, "--config-file=f", ETCD_NAME="b")
+    assert "checking 1 setting from the file f," in done.stderr
+    done, _ = check(tmp_path)
+    assert (done.returncode, "valid" in done.stderr) == (0, False)
+    assert done.stderr.splitlines()[-1].startswith("no settings were given")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "{pair} --listen-client-urls={url} --trusted-ca-file=empty",
+        "{pair} --listen-client-urls={url} --trusted-ca-file=authority.pem --client-crl-file=empty",
+        "--auto-tls --listen-client-urls={url} --trusted-ca-file=empty",
+        "--peer-auto-tls --listen-peer-urls={url} --peer-trusted-ca-file=empty",
+        "--peer-cert-file=own.pem --peer-key-file=own-key.pem --peer-trusted-ca-file=empty",
+        "--discovery-endpoints={url} --discovery-token=a --discovery-cacert=empty",
+    ],
+)
+def test_an_empty_file_of_authorities_or_revocations_is_an_error(flags, tmp_path):
+    Authority(tmp_path).issue("own")
+    (tmp_path / "empty").touch()
+    flags = flags.format(pair="--cert-file=own.pem --key-file=own-key.pem", url="https://127.0.0.1:1")
+    done, _ = check(tmp_path, *flags.split(), "--advertise-client-urls=https://127.0.0.1:1")
+    assert (done.returncode, done.stderr.splitlines()[-1]) == (1, "error: empty: the file is empty")
+
+
+@pytest.mark.slow
+@pytest.mark.guide
+def test_the_command_of_the_upgrade_guide_checks_what_the_service_gets(tmp_path):
+    commands = page_commands(page("docs/operating/upgrade.md"))
+    (command,) = (one.text for one in commands if "--check-config" in one.text)
+    steps = f"""# Check
+<!-- given hosts -->
+```console
+[host1]# {command} || echo the file is missing
+...the file is missing
+[host1]# echo 'ETCD_MAX_TXN_OPS=256' >/etc/kvorum/kvorum.env
+[host1]# {command.replace(">/dev/null", "2>&1 | grep -E '^(name|data-dir|max-txn-ops|note):'")}
+name: "host1" ...# variable ETCD_NAME
+data-dir: "/var/lib/kvorum/data" ...# variable ETCD_DATA_DIR
+max-txn-ops: 256 ...# variable ETCD_MAX_TXN_OPS
+note: checking 0 settings from flags and ...
+[host1]# echo 'ETCD_MAX_TXN_OPS=256 # a shell would drop this' >/etc/kvorum/kvorum.env
+[host1]# {command}
+...error: invalid value ... for ETCD_MAX_TXN_OPS...
+```
+"""
+    follow("check", steps, tmp_path)
 
 
 def test_secrets_are_hidden(tmp_path):

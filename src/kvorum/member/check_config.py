@@ -6,7 +6,8 @@ It creates no file and listens on no port, so it can run beside a member with th
 import json
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -15,6 +16,7 @@ from typing import Final, final
 from kvorum.api.load.limit_file import read_rules
 from kvorum.base import limits
 from kvorum.base.golang import quote
+from kvorum.base.urls import Url
 from kvorum.cluster.discovery.registry_client import settings_of
 from kvorum.config.flag_table import REMOVED, SETTINGS
 from kvorum.config.flags import FlagError
@@ -24,14 +26,20 @@ from kvorum.member.security import Security, SecurityError
 from kvorum.member.serving.audit_log import check_audit_flags
 from kvorum.member.tokens import Tokens
 from kvorum.net.sockets import ListenError
-from kvorum.net.tls.files import unusable_certificates
-from kvorum.net.tls.info import TlsError
+from kvorum.net.tls.files import read_certificates, unusable_certificates
+from kvorum.net.tls.info import TlsError, TlsInfo
+from kvorum.net.tls.open_doors import refuse_open_doors, refuse_unused_certificate
+from kvorum.net.tls.revocation import RevocationList
 from kvorum.state.auth.tokens import TokenOptionsError
 from kvorum.storage import layout
 from kvorum.telemetry.logging import WARN, Logger
 from kvorum.telemetry.redaction import shown_value, without_credentials
 
 _REFUSALS: Final = (ConfigError, FlagError, ListenError, OSError, SecurityError, TlsError, TokenOptionsError)
+_NOTHING_GIVEN: Final = (
+    "no settings were given, so only the defaults were checked. This command does not read a service's"
+    " kvorum.env: to check that, run it with systemd-run -p EnvironmentFile=/etc/kvorum/kvorum.env\n"
+)
 
 
 def run(load: Callable[[Logger], Config]) -> int:
@@ -46,6 +54,7 @@ def run(load: Callable[[Logger], Config]) -> int:
         return 1
     sys.stdout.writelines(_settings(config))
     sys.stdout.flush()
+    _say("note", _checked(config))
     for name, reason in config.without_effect().items():
         log.warn(f"--{name} has no effect: {reason}")
     checks: list[Callable[[], object]] = [
@@ -78,8 +87,27 @@ def run(load: Callable[[Logger], Config]) -> int:
     if not code:
         for text in _self_repair(config, log):
             _say("note", text)
-        sys.stderr.write("the configuration is valid\n")
+        sys.stderr.write("the configuration is valid\n" if _given(config) else _NOTHING_GIVEN)
     return code
+
+
+def _given(config: Config) -> set[str]:
+    """Return the flags, variables and keys that have set something."""
+    sources = (text for name, text in config.sources.items() if name not in ("check-config", "config-file"))
+    return {source for text in sources for source in text.split(", ")}
+
+
+def _checked(config: Config) -> str:
+    """Return how many settings came from each kind of source."""
+    counts = Counter(source.partition(" ")[0] for source in _given(config))
+    if config.is_given("config-file"):
+        places = {"key": f"the file {config.value('config-file')}, which overrides all flags and variables"}
+    else:
+        places = {"flag": "flags", "variable": "ETCD_ variables"}
+    parts = (
+        f"{counts[kind]} setting{'s' * (counts[kind] != 1)} from {place}" for kind, place in places.items()
+    )
+    return f"checking {' and '.join(parts)}; all others have their defaults"
 
 
 def _advice_on_files(config: Config) -> str:
@@ -168,10 +196,14 @@ def _check_members(config: Config, log: Logger) -> None:
 
 
 def _check_certificates(config: Config, log: Logger) -> None:
-    # A port with a self-signed certificate is left out, because the member would write that certificate.
+    # A port with a self-signed certificate is checked apart, because the member would write that certificate.
     if config.peer_auto_tls and config.peer_tls.empty:
+        _check_self_signed("peer", config.peer_tls, config.listen_peer_urls)
         config = replace(config, peer_auto_tls=False, listen_peer_urls=())
     if config.auto_tls and config.client_tls.empty:
+        _check_self_signed("client", config.client_tls, config.client_ports)
+        generated = replace(config.client_tls, cert_file="generated", self_signed=True)
+        refuse_unused_certificate(generated, config.client_ports, config.listen_metrics_urls)
         config = replace(
             config, auto_tls=False, listen_client_urls=(), listen_client_http_urls=(), listen_metrics_urls=()
         )
@@ -180,6 +212,14 @@ def _check_certificates(config: Config, log: Logger) -> None:
         # A member starts with an expired certificate, but clients and members refuse it.
         if tls is not None and (reason := unusable_certificates(info.cert_file).get(1)):
             raise ConfigError(f"{info.cert_file}: {reason}")
+
+
+def _check_self_signed(kind: str, info: TlsInfo, urls: Sequence[Url]) -> None:
+    refuse_open_doors(kind, info, urls)
+    if any(url.secure for url in urls) and info.trusted_ca_file:
+        read_certificates(info.trusted_ca_file)
+        if info.crl_file:
+            RevocationList.load(info.crl_file)
 
 
 @final

@@ -5,8 +5,9 @@ installed in /opt/kvorum with the user ``kvorum`` and its two units. /mnt/backup
 system, and anyone may write there. The reader is root, and has one shell on each host, which begins in
 /root. The repository's ``deploy`` directory is in ~/kvorum. ``etcdctl`` and ``etcdutl`` are etcd 3.7's.
 
-``systemctl``, ``journalctl``, ``ssh``, ``scp`` and ``apt-get`` are stand-ins (``commands.py``). If the
-tests run as root, a service really runs as its user, so a file that it needs must be readable by that user.
+``systemctl``, ``systemd-run``, ``journalctl``, ``ssh``, ``scp`` and ``apt-get`` are stand-ins
+(``commands.py``). If the tests run as root, a service really runs as its user, so a file that it needs must
+be readable by that user.
 ``tests/system/platforms/hosts/debian_hosts.py`` has hosts with the real programs, for which it needs root.
 
 **Commands** are in ``console`` blocks, each followed by its output, in which ``...`` matches any text::

@@ -6,15 +6,16 @@ The first argument names the command. The root directory of each host is in /run
 import json
 import os
 import re
+import shlex
 import socket
 import sys
 import time
 import zlib
 from pathlib import Path
 
-NAMES = ("systemctl", "journalctl", "ssh", "scp", "apt-get")
+NAMES = ("systemctl", "systemd-run", "journalctl", "ssh", "scp", "apt-get")
 _LONG = {"-s": "--signal", "-u": "--unit", "-n": "--lines", "-o": "--output", "-g": "--grep", "-q": "--quiet"}
-_WITH_VALUE = ("--signal", "--unit", "--lines", "--output", "--grep", "--since")
+_WITH_VALUE = ("--signal", "--unit", "--lines", "--output", "--grep", "--since", "-P", "-p")
 
 
 def call(path, request, descriptors=()):
@@ -52,8 +53,20 @@ def _root(host):
     return f"/run/hosts/{name}"
 
 
+def systemd_run(arguments):
+    """Run a command as a service with the properties of ``-p``, and wait for its end."""
+    properties = []
+    while arguments[0].startswith("-"):
+        if (flag := arguments.pop(0)) == "-p":
+            properties.append(arguments.pop(0))
+        elif flag not in ("--pipe", "--collect"):
+            sys.exit(f"The stand-in has no flag {flag}.")
+    lines = [*properties, f"ExecStart={shlex.join(arguments)}"]
+    return _finish(call("/run/init", {"unit": "\n".join(lines)}, (0, 1, 2)))
+
+
 def systemctl(arguments):
-    flags, (verb, *units) = _parse(arguments, ("--now", "--no-block", "--signal"))
+    flags, (verb, *units) = _parse(arguments, ("--now", "--no-block", "--signal", "-P"))
     names = [unit.removesuffix(".service") for unit in units]
     return _finish(call("/run/init", {"verb": verb, "units": names, "flags": flags}))
 

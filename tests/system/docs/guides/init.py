@@ -32,9 +32,13 @@ class RefusedError(Exception):
 
 def read_unit(name):
     """Return the settings of a unit with its drop-ins. Those that may be repeated are lists."""
+    paths = (UNITS / f"{name}.service", *sorted(UNITS.glob(f"{name}.service.d/*.conf")))
+    return settings_of(path.read_text().replace("\\\n", " ").replace("%H", HOST) for path in paths)
+
+
+def settings_of(texts):
     settings = {key: [] for key in _LISTS}
-    for path in (UNITS / f"{name}.service", *sorted(UNITS.glob(f"{name}.service.d/*.conf"))):
-        text = path.read_text().replace("\\\n", " ").replace("%H", HOST)
+    for text in texts:
         for key, value in re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE):
             if key in _LISTS:
                 settings[key] = [*settings[key], value] if value else []
@@ -197,6 +201,8 @@ def systemctl(verb, name, flags):
     if not unit.exists():
         raise RefusedError(f"Failed to {verb} {name}.service: Unit {name}.service not found.")
     service, said = SERVICES.setdefault(name, Service(name)), ""
+    if verb == "show" and flags == {"-P": "Environment"}:
+        return 0, " ".join(service.settings["Environment"]) + "\n"
     if verb == "enable" and not link.is_symlink():
         link.symlink_to(unit)
         said = f"Created symlink {link} → {unit}.\n"
@@ -231,8 +237,15 @@ def systemctl(verb, name, flags):
 
 
 def respond(request, descriptors):
+    streams = dict(zip(("stdin", "stdout", "stderr"), descriptors, strict=False))
+    if "unit" in request:
+        settings = settings_of([request["unit"]])
+        try:
+            environment = environment_of(settings)
+        except FileNotFoundError as error:
+            raise RefusedError(f"Failed to load environment files: {error}") from None
+        return subprocess.call(command_of(settings, environment), cwd="/", env=environment, **streams), ""
     if "shell" in request:
-        streams = dict(zip(("stdin", "stdout", "stderr"), descriptors, strict=True))
         return subprocess.call(["bash", "-c", request["shell"]], cwd="/root", env=LOGIN, **streams), ""
     if request["verb"] == "daemon-reload":
         for name, service in SERVICES.items():
