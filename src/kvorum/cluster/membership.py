@@ -300,6 +300,10 @@ class Cluster:
 
     # --- other entries ------------------------------------------------------------------------------------
 
+    def has_served(self) -> bool:
+        """Return whether any member has published client URLs, which it does before it serves clients."""
+        return any(member.client_urls for member in self.applied.values())
+
     def set_attributes(
         self, member_id: int, name: str, client_urls: list[str], *, by_v2: bool = False
     ) -> None:

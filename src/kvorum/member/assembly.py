@@ -150,6 +150,7 @@ class _Parts:
             v2=self.v2.applier,
             is_awaited=self.proposer.proposals.is_awaited,
             keep=self.reader.spool.keep_for_write,
+            skipped=self._after_skip,
         )
 
     def node(self, *, stop_after_removal: Callable[[], None]) -> Node:
@@ -187,6 +188,12 @@ class _Parts:
             problems=self.problems,
             damage=self.damage,
         )
+
+    def _after_skip(self, is_forced: bool) -> None:
+        """Follow a skip of revisions. Members that join a forced one may not understand its entry."""
+        self.watch_hub.restore(self._store.revision)
+        if is_forced:
+            self.snapshots.drop_log(self._store.applied.index)
 
     def _damage_found(self, error: DamageError) -> None:
         """Report what a read has met. Stop the member if LMDB refuses all further work because of it."""

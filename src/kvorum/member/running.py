@@ -40,6 +40,7 @@ from kvorum.member.serving.interceptors import MemberInterceptors
 from kvorum.member.serving.metrics import NodeHealth, bind_links, bind_metrics, take_sample
 from kvorum.member.serving.v2_api import V2Api, discovery_service
 from kvorum.member.serving.v3_api import V3Api
+from kvorum.member.start import skip_request
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.member.start.files import MemberFiles
@@ -230,7 +231,10 @@ class RunningMember:
         checks.begin(self._ports.peer_http, self.driver, self._cluster_services, self._scrubber.verify_files)
         config, node = self.config, self.node
         await checks.wait_for_first_entry(self._failed)
-        await Publisher(config, node.proposer.propose, node.cluster, self._failed, self.log).publish()
+        with skip_request.pending(config.member_path) as skip:
+            await Publisher(
+                config, node.proposer.propose, node.cluster, self._failed, self.log, skip
+            ).publish()
         catch_up_check.finish()
         node.position.integrity.update(Cause.CATCHING_UP, holds=False)
         await checks.wait_for_promotion()

@@ -21,11 +21,18 @@ from kvorum.telemetry.logging import Logger, hex_id
 _RETRY_SECONDS: Final = 0.5
 
 
+def attributes_request(config: Config, member_id: int) -> bytes:
+    """Return the ClusterMemberAttrSetRequest with which a member publishes itself."""
+    attributes = Attributes(name=config.name, client_urls=map(str, config.advertise_client_urls))
+    return ClusterMemberAttrSetRequest(member_ID=member_id, member_attributes=attributes).SerializeToString()
+
+
 @final
 class Publisher:
     """Proposes the member's attributes until they are applied.
 
-    ``failed`` is resolved with the error when the member can't continue.
+    ``failed`` is resolved with the error when the member can't continue. ``skip`` makes the request skip
+    revisions (``state/apply/revision_skip.py``).
     """
 
     def __init__(
@@ -35,15 +42,16 @@ class Publisher:
         cluster: Cluster,
         failed: asyncio.Future[BaseException],
         log: Logger,
+        skip: bytes = b"",
     ) -> None:
         self._propose: Final = propose
         self._failed: Final = failed
         self._log: Final = log
         urls = [str(url) for url in config.advertise_client_urls]
-        request = ClusterMemberAttrSetRequest(
-            member_ID=cluster.local_id, member_attributes=Attributes(name=config.name, client_urls=urls)
+        self._number: Final = (
+            request_numbers.REVISION_SKIP if skip else request_numbers.CLUSTER_MEMBER_ATTR_SET
         )
-        self._body: Final = request.SerializeToString()
+        self._body: Final = attributes_request(config, cluster.local_id) + skip
         self._fields: Final = {
             "local-member-id": hex_id(cluster.local_id),
             "local-member-attributes": f"{{Name:{config.name} ClientURLs:[{' '.join(urls)}]}}",
@@ -67,7 +75,7 @@ class Publisher:
     async def _attempt(self) -> Result:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         try:
-            self._propose(request_numbers.CLUSTER_MEMBER_ATTR_SET, self._body, partial(settle, applied))
+            self._propose(self._number, self._body, partial(settle, applied))
         except ERR_REQUEST_TOO_MANY_REQUESTS:  # the member has to apply thousands of entries first
             refused = Result(0, b"", ERR_REQUEST_TOO_MANY_REQUESTS())
             applied.get_loop().call_later(_RETRY_SECONDS, settle, applied, refused)

@@ -10,6 +10,7 @@ apply:
 - A client's v2 request is followed by an empty RangeRequest, which changes nothing. Its ID is in field 1 and
   not in a header, because ``etcdutl backup`` of etcd 3.5 drops all entries that have a header.
 - What a member publishes is written in both forms (``published.py``).
+- A request to skip revisions follows these two forms, and takes their place for members that know it.
 """
 
 from collections.abc import Container
@@ -17,6 +18,7 @@ from contextlib import suppress
 from typing import Final
 
 from kvorum.proto.go_strings import text
+from kvorum.proto.revision_skip_pb2 import RevisionSkip
 from kvorum.proto.wire import SHORT, SHORT_VARINTS, fields, read_varint, varint
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import published
@@ -35,6 +37,7 @@ _TAGS: Final = {
         *range(numbers.AUTH_USER_ADD, numbers.AUTH_ROLE_LIST + 1),
         *range(numbers.AUTH_ROLE_ADD, numbers.AUTH_ROLE_REVOKE_PERMISSION + 1),
         *range(numbers.CLUSTER_VERSION_SET, numbers.DOWNGRADE_INFO_SET + 1),
+        numbers.REVISION_SKIP,
     )
 }
 _HEADER_TAG: Final = varint(100 << 3 | 2)
@@ -72,6 +75,8 @@ def encode(number: int, body: bytes, request_id: bytes, identity: bytes = b"") -
     header_size = SHORT_VARINTS[length] if length < SHORT else varint(length)
     if number < _HEADER:
         return b"".join((tag, size, body, _HEADER_TAG, header_size, _ID_TAG, request_id, identity))
+    if number == numbers.REVISION_SKIP:
+        return encode(numbers.CLUSTER_MEMBER_ATTR_SET, body, request_id, identity) + tag + size + body
     request, header = tag + size + body, _HEADER_TAG + header_size + _ID_TAG + request_id + identity
     as_v2_put = _AS_V2_PUT.get(number)
     if as_v2_put is None:
@@ -131,6 +136,14 @@ def changes_data(entry: Entry) -> bool:
     return number not in (numbers.RANGE, numbers.CLUSTER_VERSION_SET, numbers.CLUSTER_MEMBER_ATTR_SET)
 
 
+def is_forced_skip(entry: Entry) -> bool:
+    """Return whether ``--force-new-cluster`` has appended an entry to skip revisions."""
+    if entry.type != ENTRY_NORMAL or not entry.data:
+        return False
+    _, number, body, _ = decode(entry.data)
+    return number == numbers.REVISION_SKIP and RevisionSkip.FromString(body).is_forced
+
+
 def _decode_v2(data: bytes) -> tuple[bytes, int, bytes, bytes] | None:
     """Decode a v2 request as ``encode`` writes it; return None for all other data."""
     if len(data) < 24 or data[0] != _ID_TAG[0] or not data.endswith(_EMPTY_RANGE):
@@ -168,7 +181,7 @@ def _decode_slowly(data: bytes) -> tuple[bytes, int, bytes, bytes]:
     """Decode entries of etcd's members, and malformed data.
 
     Several fields with the same number are concatenated, as in protobuf. If there are several requests, the
-    one with the lowest field number counts.
+    one with the lowest field number counts, unless one skips revisions.
     """
     try:
         if data[0] == _ID_TAG[0] and is_raw(data):
@@ -188,5 +201,7 @@ def _decode_slowly(data: bytes) -> tuple[bytes, int, bytes, bytes]:
         text(username) if isinstance(username, bytes) else "", revision if isinstance(revision, int) else 0
     )
     request_id = request_id or (header_id if isinstance(header_id, int) else 0)
-    number = min(parts, default=numbers.NO_REQUEST)
+    number = (
+        numbers.REVISION_SKIP if numbers.REVISION_SKIP in parts else min(parts, default=numbers.NO_REQUEST)
+    )
     return varint(request_id), number, b"".join(parts.get(number, ())), identity.encode()

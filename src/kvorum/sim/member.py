@@ -155,7 +155,12 @@ class SimulatedMember:
         if cluster.profile.clock_steps:
             machine.set_wall_clock()
         return process, Machine(
-            machine.disk, SEGMENT_BYTES, cluster.dice.randrange, self._limit_raft, machine.database.sync
+            machine.disk,
+            SEGMENT_BYTES,
+            cluster.dice.randrange,
+            self._limit_raft,
+            machine.database.sync,
+            lambda: int(machine.wall_seconds() * 1e9),
         )
 
     def _new_process(self, rate: float) -> Process:

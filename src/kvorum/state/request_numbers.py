@@ -34,3 +34,5 @@ AUTH_ROLE_REVOKE_PERMISSION: Final = 1204
 CLUSTER_VERSION_SET: Final = 1300
 CLUSTER_MEMBER_ATTR_SET: Final = 1301
 DOWNGRADE_INFO_SET: Final = 1302
+REVISION_SKIP: Final = 20_000
+"""Kvorum's own (``state/apply/revision_skip.py``)."""

@@ -7,6 +7,7 @@
 | ``member/snap/db`` | the database: a bbolt file for etcd, an LMDB file for Kvorum |
 | ``member/revision-times`` | when the revisions were made; the member works without this file |
 | ``member/scrub`` | the scrubber's schedule, and whether it has found the member's data to be wrong |
+| ``member/skip-revisions`` | asks the first start after a restore to skip revisions |
 | ``set-aside`` and five small files in ``member`` | self-repair (``member/integrity/records.py``) |
 | ``member/etcd-original`` | etcd's files at the time of a takeover; the member never reads them |
 | ``unfinished-command`` | the call of ``kvorumutl`` that creates ``member``, until it has done so |
@@ -42,6 +43,7 @@ REJOINED_FILE: Final = "rejoined"
 RETIRED_FILE: Final = "retired"
 LOST_LOG_FILE: Final = "lost-log"
 RESTORED_PEERS_FILE: Final = "restored-peers"
+SKIP_REVISIONS_FILE: Final = "skip-revisions"
 V2_REPLACED_PREFIX: Final = "v2-replaced-"
 SET_ASIDE: Final = "set-aside"
 ETCD_ORIGINAL: Final = "etcd-original"

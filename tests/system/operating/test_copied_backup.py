@@ -46,7 +46,7 @@ def test_the_backup_is_served_and_later_writes_survive_a_restart(old, tmp_path):
         member.kill()
         check_restored(member.start())
         with Client(member.endpoint) as client:
-            assert client.range(b"later").kvs[0].mod_revision == 1_000_000_003
+            assert client.range(b"later").kvs[0].mod_revision > 1_000_000_000
     assert (member.data_dir / "member/etcd-original/snap/db").read_bytes() == (old / "backup.db").read_bytes()
 
 

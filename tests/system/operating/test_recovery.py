@@ -43,7 +43,7 @@ def test_force_new_cluster_after_the_majority_is_lost(program: Callable[[], Prog
         ask(cluster.members[0], "/v2/keys/kept", b"value=x", "PUT")
         cluster.wait_level()
         last, *lost = cluster.members
-        known, number = cluster.client(last).hash_kv(), cluster.id_of(last)
+        known, number = cluster.client(last).range(b"\0", range_end=b"\0"), cluster.id_of(last)
         tree = v2_tree(last)
         for more in range(3):  # etcd writes the commit index together with the next entries
             cluster.client(last).put(b"after", b"%d" % more)
@@ -57,9 +57,9 @@ def test_force_new_cluster_after_the_majority_is_lost(program: Callable[[], Prog
         client = cluster.client(alone)
         wait_until(lambda: len(client.member_list().members) == 1 or None, "the others are removed")
         (listed,) = client.member_list().members
-        found = client.hash_kv(known.header.revision)
+        found = client.range(b"\0", range_end=b"\0")
         assert (listed.ID, found.header.cluster_id) == (number, known.header.cluster_id)
-        assert (found.hash, found.compact_revision) == (known.hash, known.compact_revision)
+        assert [kv for kv in found.kvs if kv.key != b"after"] == list(known.kvs)
         wait_until(lambda: v2_tree(alone) == tree or None, "v2 clients see what they saw")
         if program is process.kvorum:
             assert client.get(b"after") == b"2", "no acknowledged write is lost"

@@ -3,6 +3,7 @@
 import fcntl
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -15,7 +16,7 @@ from urllib.error import HTTPError
 import pytest
 
 from kvorum import client as library
-from kvorum.member.migrate.new_cluster import BUMP
+from kvorum.state.apply.revision_skip import BUMP
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from kvorum.storage.snapshot.v2_buckets import read_v2
 from tests.archive.support import wait_archived
@@ -35,7 +36,7 @@ from tests.tools.utl.test_backup import etcdutl, flags_of, not_started
 
 pytestmark = pytest.mark.long
 slow = pytest.mark.slow
-LIKE_KVORUM = (f"--bump-revision={BUMP}", "--mark-compacted")
+BUMPED = (f"--bump-revision={BUMP}", "--mark-compacted")
 
 
 @pytest.fixture(scope="module")
@@ -72,17 +73,22 @@ def test_a_restore_keeps_the_v2_keys_and_skips_revisions(saved, tmp_path, kvorum
             shutil.copy(source, member.data_dir / "member/snap/db")
             member.flags += ("--force-new-cluster",)
         elif way == "etcdutl":
-            etcdutl("snapshot", "restore", str(source), *flags_of(member), *LIKE_KVORUM, newest=True)
+            etcdutl("snapshot", "restore", str(source), *flags_of(member), *BUMPED, newest=True)
             with BboltReader(str(member.data_dir / "member/snap/db")) as reader:
                 assert not read_v2(reader), "a later backup of etcd must not bring the old keys back"
         else:
             assert kvorumutl("snapshot", "restore", source, *flags_of(member)).status == 0
         with Client(member.start().endpoint) as client:
-            assert client.put(b"new", b"").header.revision == BUMP + 3
+            assert client.put(b"new", b"").header.revision >= BUMP + 3
         assert json.loads(probe(member, "/v2/keys/dir/old")[1])["node"]["value"] == "kept"
         status, text = probe(member, "/v2/keys/dir/old?wait=true&waitIndex=500")
         assert (status, json.loads(text)["errorCode"]) == (400, 401)
         assert json.loads(text)["index"] > BUMP
+
+
+def revision_of(member):
+    with Client(member.endpoint) as client:
+        return client.range(b"key").header.revision
 
 
 def takes_v2_write(member):
@@ -91,18 +97,18 @@ def takes_v2_write(member):
     return None
 
 
-def test_a_second_restore_of_the_archive_needs_a_larger_bump(saved, tmp_path, kvorumutl):
+def test_a_second_restore_of_the_archive_refuses_a_bump_that_is_too_small(saved, tmp_path, kvorumutl):
     archive = shutil.copytree(saved / "archive", tmp_path / "archive")
     words = ("archive", "restore", archive, "--to-revision=2")
     with not_started(tmp_path, process.kvorum()) as (member,):
         assert kvorumutl(*words, *flags_of(member)).status == 0
         member.flags += (f"--archive-url={archive.as_uri()}",)
-        member.start()
-        wait_archived(archive, BUMP + 2, timelines=2)
+        used = revision_of(member.start())
+        wait_archived(archive, used, timelines=2)
     again = (*words, f"--data-dir={tmp_path / 'again'}")
-    for flags in ((), flags_of(member)[1:], LIKE_KVORUM):
-        assert f"give --bump-revision={2 * BUMP} " in kvorumutl(*again, *flags).stderr
-    assert kvorumutl(*again, f"--bump-revision={2 * BUMP}").status == 0
+    advice = re.search(r"give (--bump-revision=\d+) ", kvorumutl(*again, *BUMPED).stderr)
+    assert kvorumutl(*again, advice[1]).status == 0
+    assert kvorumutl(*words, f"--data-dir={tmp_path / 'default'}").status == 0
 
 
 @pytest.mark.parametrize("flags", [(), pytest.param(("--auto-repair",), marks=slow)])
@@ -127,35 +133,39 @@ def test_empty_members_do_not_join_one_restored_member(saved, tmp_path, doctor, 
             assert client.get(b"key") == b"value"
 
 
-def test_a_late_host_is_restored_while_the_others_serve(saved, tmp_path, kvorumutl):
+@pytest.mark.parametrize("flags", [BUMPED, pytest.param((), marks=slow)])
+def test_a_late_host_is_restored_while_the_others_serve(saved, tmp_path, kvorumutl, flags):
     archive = shutil.copytree(saved / "archive", tmp_path / "archive")
-    words = ("archive", "restore", archive, "--to-revision=2")
+    words = ("archive", "restore", archive, "--to-revision=2", *flags)
     with not_started(tmp_path, *[process.kvorum()] * 3) as (*early, late):
         for member in early:
             assert kvorumutl(*words, *flags_of(member)).status == 0
             member.flags += (f"--archive-url={archive.as_uri()}", "--archive-max-lag=1s")
             member.start(wait=False)
-        wait_archived(archive, BUMP + 2, timelines=2)
+        early[0].wait_ready()
+        wait_archived(archive, revision_of(early[0]), timelines=2)
         assert kvorumutl(*words, *flags_of(late)).status == 0
 
 
 @pytest.mark.parametrize(
-    ("ours", "theirs", "flags", "program", "is_same"),
+    ("ours", "theirs", "own_flags", "flags", "program", "is_same"),
     [
-        ("plain", "leased", LIKE_KVORUM, process.kvorum, False),
-        ("plain", "plain", (), process.etcd37, False),
-        pytest.param("v2", "v2", LIKE_KVORUM, process.kvorum, True, marks=slow),
-        pytest.param("plain", "plain", (), process.kvorum, False, marks=slow),
-        pytest.param("empty", "empty", (), process.kvorum, False, marks=slow),
-        pytest.param("empty", "empty", LIKE_KVORUM, process.kvorum, True, marks=slow),
-        pytest.param("v2", "v2", LIKE_KVORUM, process.etcd37, True, marks=slow),
+        ("plain", "leased", BUMPED, BUMPED, process.kvorum, False),
+        ("plain", "plain", (), BUMPED, process.etcd37, False),
+        pytest.param("plain", "plain", (), (), process.etcd37, False, marks=slow),
+        pytest.param("plain", "plain", BUMPED, (), process.etcd37, False, marks=slow),
+        pytest.param("v2", "v2", BUMPED, BUMPED, process.kvorum, True, marks=slow),
+        pytest.param("plain", "plain", (), (), process.kvorum, False, marks=slow),
+        pytest.param("empty", "empty", (), (), process.kvorum, False, marks=slow),
+        pytest.param("empty", "empty", BUMPED, BUMPED, process.kvorum, True, marks=slow),
+        pytest.param("v2", "v2", BUMPED, BUMPED, process.etcd37, True, marks=slow),
     ],
 )
 def test_only_members_of_the_same_restore_serve_together(
-    saved, tmp_path, kvorumutl, ours, theirs, flags, program, is_same
+    saved, tmp_path, kvorumutl, ours, theirs, own_flags, flags, program, is_same
 ):
     with not_started(tmp_path, process.kvorum(), program()) as (first, second), ExitStack() as stack:
-        assert kvorumutl("snapshot", "restore", saved / ours, *flags_of(first)).status == 0
+        assert kvorumutl("snapshot", "restore", saved / ours, *flags_of(first), *own_flags).status == 0
         etcdutl("snapshot", "restore", str(saved / theirs), *flags_of(second), *flags, newest=True)
         first.flags = second.flags = FAST
         second.start(wait=False)
@@ -216,5 +226,4 @@ def test_a_snapshot_of_etcd_without_its_v2_keys_needs_a_flag(kvorumctl, tmp_path
         with suppress(JSONDecodeError):  # the response is empty
             ask(member, "/v2/auth/enable", b"", "PUT")
         assert "add --without-v2" in kvorumctl(*save).error[0]
-        os.mkfifo(tmp_path / "pipe")
-        assert "not a regular file" in kvorumctl(*save[:-1], str(tmp_path / "pipe")).error[0]
+        assert "not a regular file" in kvorumctl(*save[:-1], os.devnull).error[0]

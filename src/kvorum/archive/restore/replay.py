@@ -171,11 +171,16 @@ def _apply_to_end_of(revision: int, replica: Replica, entries: Sequence[Entry]) 
     """
     store = replica.store
     for entry in entries:
-        if store.revision == revision:
+        if (before := store.revision) == revision:
             store.commit()
         replica.apply((entry,))
         if store.revision > revision:
             store.backend.abandon()
+            if before < revision:
+                raise ArchiveError(
+                    f"the timeline has no revision {revision}: a forced start went from {before} to"
+                    f" {store.revision}"
+                )
             return entry.index - 1
         store.commit_if_due(time.monotonic())
     raise ArchiveError(f"the changes lead to revision {store.revision}, although the cluster had a later one")

@@ -69,11 +69,12 @@ def history_of(parts: MemberParts, records: MemberRecords) -> LogHistory:
         saved.history if is_own and log.last_term > FIRST_TERM else LogHistory(), log.offset, log.offset_term
     )
     is_untouched = store.applied.term == log.offset_term == FIRST_TERM and start.end < log.offset
-    start = start.after_snapshot(
-        log.offset, log.offset_term, _digest_of_data(store) if is_untouched else UNKNOWN
-    )
-    # An entry adds at most one revision, so more revisions than entries also prove a restore.
-    if records.has_restored_peers or store.revision > max(store.applied.index, 1):
+    digest = _digest_of_data(store) if is_untouched else UNKNOWN
+    if is_untouched and records.will_skip_revisions:  # members that would not skip them differ
+        digest = digest_of(b"%d skipped" % digest)
+    start = start.after_snapshot(log.offset, log.offset_term, digest)
+    # More revisions than entries show a restore or a forced start. Only a saved history tells them apart.
+    if records.has_restored_peers or (not is_own and store.revision > max(store.applied.index, 1)):
         start = start._replace(is_restored=True)
     return start.extended(parts.raft.committed_after(log.offset))
 

@@ -190,6 +190,11 @@ class MemberRecords:
         """Whether a restore is recorded in the way of release 0.3.0."""
         return self._has(layout.RESTORED_PEERS_FILE)
 
+    @property
+    def will_skip_revisions(self) -> bool:
+        """Whether a restore has asked for that (``member/start/skip_request.py``)."""
+        return self._has(layout.SKIP_REVISIONS_FILE)
+
     def save_identity(self, start: LastStart) -> None:
         """Record durably under which ID the files may be used, before the member sends its first message."""
 

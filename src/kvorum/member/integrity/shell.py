@@ -53,6 +53,7 @@ from kvorum.server.driver import Driver
 from kvorum.server.integrity import TABLE, Integrity
 from kvorum.server.maintenance.peer_hashes import PeerRequests
 from kvorum.storage.damage import DamageError
+from kvorum.storage.mvcc.revision import MAX_MAIN
 from kvorum.storage.own_directory import is_caused_by_replacement
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.problem_kinds import JOIN_AS_LEARNER, JOIN_WITHOUT_LEADER, KINDS
@@ -633,6 +634,8 @@ class IntegrityChecks:
         history, store = inspection.history_of(parts, self.records), parts.store
         restored = store.revision - store.applied.index  # an entry adds at most one revision
         self.exchange.skipped_revision = restored if 1 < restored < store.compact_revision else 0
+        if self.records.will_skip_revisions:  # no member of etcd can follow
+            self.exchange.skipped_revision = MAX_MAIN
         read.status, read.removed = inspection.describe(read.status, parts, history)
         return parts
 

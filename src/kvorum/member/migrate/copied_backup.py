@@ -86,7 +86,7 @@ def restore_in_place(folders: MemberFolders, backup: Path, local: MemberInfo, lo
         except (BboltError, SchemaError) as error:
             raise TakeoverError(f"cannot restore the backup {backup}: {error}") from error
         with closing(Store.open(str(database), clock=time.monotonic, with_keys=False)) as store:
-            new_cluster.bump_revision(store, new_cluster.BUMP)
+            new_cluster.skip_revisions(store)
             new_cluster.replace_members(store, [local], log.warn)
         if not (exists(kept) and kept.samefile(folders.database)):
             keep_original(folders)

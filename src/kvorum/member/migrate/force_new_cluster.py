@@ -10,6 +10,9 @@ with the next batch, and a follower learns it even later. So any entry may have 
 If an entry was not acknowledged, its client got a timeout, which means that the write may still happen. etcd
 discards all entries after the commit index. So it loses acknowledged writes.
 
+The member may lack revisions that the others have acknowledged, so a last entry skips them
+(``state/apply/revision_skip.py``).
+
 This is safe only if the other members never return with their data. Source: etcd
 ``server/etcdserver/raft.go`` (restartAsStandaloneNode, createConfigChangeEnts).
 """
@@ -17,6 +20,7 @@ This is safe only if the other members never return with their data. Source: etc
 from collections.abc import Iterable, Sequence
 
 from kvorum.cluster.conf_changes import Change, MemberInfo, adding, promoting, removing, updating
+from kvorum.config.settings import Config
 from kvorum.raft import confchange
 from kvorum.raft.codec import CodecError, conf_change_of, encode_conf_change, encode_conf_change_v2
 from kvorum.raft.confchange import ConfChangeError, Configuration
@@ -32,6 +36,10 @@ from kvorum.raft.types import (
     Entry,
     HardState,
 )
+from kvorum.server import requests
+from kvorum.server.publish import attributes_request
+from kvorum.state import request_numbers
+from kvorum.state.apply import revision_skip
 from kvorum.storage.wal.recovery import Recovered
 from kvorum.telemetry.logging import Logger, hex_id
 
@@ -43,6 +51,7 @@ def remove_other_members(
     members: Iterable[int],
     local: MemberInfo,
     log: Logger,
+    skip: bytes = b"",
 ) -> Recovered:
     """Append committed entries to the log that remove all other members. Returns the log with them.
 
@@ -53,6 +62,7 @@ def remove_other_members(
         members: the IDs of the members in the database.
         local: this member. Its peer URLs are used if it is no longer in the configuration.
         log: the logger.
+        skip: the data of the entry that skips revisions.
 
     Raises:
         ConfChangeError: the log contains an impossible configuration.
@@ -76,6 +86,8 @@ def remove_other_members(
     configuration = configuration_after(conf_state, [entry for entry in kept if entry.index > applied])
     fork = kept[-1].term if kept else state.term, last
     added = removal_entries(configuration, members, local, term, last, fork)
+    if skip:
+        added.append(Entry(term, last + len(added) + 1, ENTRY_NORMAL, skip))
     forced = HardState(term, state.vote if term == state.term else NONE, last + len(added))
     assert len(kept) == len(entries), "a forced start discards no entry"
     # The log truncates everything after a rewritten entry, so rewrite from the first changed one.
@@ -83,6 +95,12 @@ def remove_other_members(
     wal.flush(wal.prepare(forced, kept[changed:] + added))
     log.info("forcing restart member", {"local-member-id": hex_id(local.id), "commit-index": forced.commit})
     return Recovered(wal, metadata, forced, kept + added)
+
+
+def skipping_entry(config: Config, member_id: int, time_ns: int) -> bytes:
+    """Return the data of an entry that skips revisions. No call waits for it, so its request ID is 0."""
+    body = attributes_request(config, member_id) + revision_skip.fields(time_ns, is_forced=True)
+    return requests.encode(request_numbers.REVISION_SKIP, body, b"\0")
 
 
 def keep_vote(entries: Sequence[Entry], commit: int, local: int) -> list[Entry]:

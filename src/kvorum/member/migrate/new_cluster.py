@@ -1,7 +1,7 @@
 """Makes the database of a backup that of a new cluster, and creates the log that belongs to it."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +13,7 @@ from kvorum.member.migrate import old_members
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import ConfState, HardState, Snapshot, SnapshotMetadata
+from kvorum.state.apply.revision_skip import clock_revision, revision_after
 from kvorum.storage.mvcc.revision import MAX_MAIN, after_main
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
@@ -25,8 +26,6 @@ from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.wal import Wal
 
 TERM: Final = 1
-BUMP: Final = 1_000_000_000
-"""The revisions that a restore skips by default. It is a constant, so that all hosts get the same result."""
 _MAX_BUMPED_REVISION: Final = MAX_MAIN // 2
 """The other half of the revisions remains for later writes."""
 
@@ -35,17 +34,25 @@ class BumpError(Exception):
     """The revision cannot grow that much."""
 
 
-def bump_revision(store: Store, count: int) -> None:
+def revision_now(revision: int) -> int:
+    """Return where data with a revision would continue now (``state/apply/revision_skip.py``)."""
+    return revision_after(revision, clock_revision(time.time_ns()))
+
+
+def skip_revisions(store: Store, bump: int | None = None) -> None:
     """Skip and compact revisions, which clients may have seen since the backup. Raises BumpError.
 
+    ``bump`` is their number. Without it, this host's clock decides, which suits only a cluster of one member.
     The index of the v2 API grows as well, if clients have v2 data.
     """
-    if not count:
-        return
-    if store.revision + count > _MAX_BUMPED_REVISION:
-        raise BumpError(f"revision {store.revision} cannot grow by {count}")
-    store.skip_revisions(count - (store.revision == 1))  # etcd's tool counts from 0 if there was no write
-    _bump_v2_index(store, count)
+    if bump is None:
+        store.skip_revisions(revision_now(store.revision) - store.revision)
+        _advance_v2_index(store, revision_now)
+    elif store.revision + bump > _MAX_BUMPED_REVISION:
+        raise BumpError(f"revision {store.revision} cannot grow by {bump}")
+    elif bump:
+        store.skip_revisions(bump - (store.revision == 1))  # etcd's tool counts from 0 if there was no write
+        _advance_v2_index(store, lambda index: index + bump)
 
 
 def complete_restore(store: Store, database: Path) -> None:
@@ -59,14 +66,14 @@ def complete_restore(store: Store, database: Path) -> None:
             old_members.clear_table(store, name)
             for key, record in records:
                 store.table(name).put(key, record)
-    _bump_v2_index(store, max(store.revision - revision, 0))
+    _advance_v2_index(store, lambda index: index + max(store.revision - revision, 0))
     V2Members(V2Store(store, time.time_ns)).restore(Cluster(0, 0, store))
 
 
-def _bump_v2_index(store: Store, count: int) -> None:
+def _advance_v2_index(store: Store, advanced: Callable[[int], int]) -> None:
     if old_members.has_v2_keys(store):
         records, stats = Records(store), Stats()
-        records.put_state(records.load_state(stats) + count, stats)
+        records.put_state(advanced(records.load_state(stats)), stats)
         records.replace_events(())  # the history cannot have a gap
 
 

@@ -37,6 +37,7 @@ from kvorum.raft.types import (
     Snapshot,
 )
 from kvorum.server import requests
+from kvorum.server.published import attributes_put
 from kvorum.server.versions.cluster_version import OldReleaseError, check_not_older
 from kvorum.state import request_numbers
 from kvorum.state.apply.v2 import UnknownMethodError, V2Applier
@@ -225,6 +226,8 @@ class _Replay:
         _, number, body, _ = requests.decode(data)
         if number == request_numbers.V2:
             self._applier.apply(body)
+        elif number == request_numbers.REVISION_SKIP:  # etcd has seen only the member's attributes
+            self._applier.apply(attributes_put(body))
         elif not self._tree_has_members:
             return
         elif number == request_numbers.CLUSTER_VERSION_SET:

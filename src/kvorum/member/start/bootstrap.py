@@ -9,6 +9,7 @@ restartNode).
 
 import os
 import random
+import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
@@ -196,6 +197,7 @@ class Machine:
     limit_raft: Callable[[RaftConfig], RaftConfig] = _unchanged
     """Returns the configuration with other limits for messages and windows."""
     sync_database: Sync = sync_data
+    wall_clock: Callable[[], int] = time.time_ns
 
 
 @final
@@ -499,6 +501,7 @@ class Bootstrap:
             cluster.members,
             MemberInfo(cluster.local_id, tuple(map(str, config.advertise_peer_urls))),
             self._log,
+            force_new_cluster.skipping_entry(config, cluster.local_id, self._machine.wall_clock()),
         )
 
     def _finish_installation(self, snapshot: Snapshot) -> None:

@@ -30,6 +30,7 @@ from kvorum.raft.types import ConfState, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
 from kvorum.runtime.memory import SHARES
 from kvorum.runtime.timers import Timers
+from kvorum.server.requests import is_forced_skip
 from kvorum.state.lease.lessor import Lessor
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.store import LoadedTree
@@ -138,14 +139,14 @@ class Snapshots:
         """Whether all followers were up to date at some time after the last snapshot was sent to one."""
         self._index = last_index
         self._truncated_to = last_index
-        self._dropped_to = 0
-        """The newest entry that other members must not get (``drop_log``)."""
         self._sent: dict[int, set[int]] = {}
         """The indexes of the snapshots that each follower has needed since it was last up to date."""
         self._saving = False
         self._bytes_since_truncation = 0
         """Roughly how much the log in memory has grown since it last had its usual size."""
         applied = [entry for entry in raft.committed_after(last_index) if entry.index <= store.applied.index]
+        self._dropped_to = max((entry.index for entry in filter(is_forced_skip, applied)), default=0)
+        """The newest entry that other members must not get (``drop_log``)."""
         self.new_bytes = sum(len(entry.data) for entry in applied)
         """The size of the entries that were committed since the last snapshot. The caller adds to it."""
         self.is_installing = False

@@ -33,6 +33,8 @@ from kvorum.proto.rpc_pb2 import (
     TxnResponse,
 )
 from kvorum.raft.types import ENTRY_NORMAL, Entry
+from kvorum.server import requests
+from kvorum.state.apply.revision_skip import BUMP
 
 LEASE_NOT_FOUND: Final = "etcdserver: requested lease not found"
 LEASE_EXISTS: Final = "etcdserver: lease already exists"
@@ -111,8 +113,10 @@ class Model:
         self.past: dict[bytes, list[KeyChange]] = {}
         self.changes: list[KeyChange] = []
         self.leases: dict[int, int] = {}
-        self.index_of_revision: list[int] = [0, 0]
+        self.index_of_revision: dict[int, int] = {1: 0}
         """The index of the entry that made each revision."""
+        self.end_of_revision: dict[int, int] = {}
+        """The index of the last entry before the next revision."""
         self.index = 0
         self._new: list[KeyChange] = []
         self._old: list[tuple[bytes, Value | None]] = []
@@ -159,13 +163,20 @@ class Model:
             for key, before in reversed(self._old):
                 self._restore(key, before)
             return Answer(0, error=str(refused))
+        if requests.is_forced_skip(entry):  # the simulated clock is too early to count
+            self._advance(BUMP)
+            self.compacted = self.revision
         if self._new:
-            self.revision += 1
-            self.index_of_revision.append(entry.index)
+            self._advance(1)
             self.changes += self._new
             for change in self._new:
                 self.past.setdefault(change.key, []).append(change)
         return Answer(self.revision, response)
+
+    def _advance(self, count: int) -> None:
+        self.end_of_revision[self.revision] = self.index - 1
+        self.revision += count
+        self.index_of_revision[self.revision] = self.index
 
     def _restore(self, key: bytes, before: Value | None) -> None:
         if before is None:

@@ -220,15 +220,14 @@ class Oracle:
             self._check_read_error(operation, error)
             return
         revision = self._check_response(operation, body)
-        places = self.model.index_of_revision
-        last = places[revision + 1] - 1 if revision + 1 < len(places) else math.inf
+        last = self.model.end_of_revision.get(revision, math.inf)
         if last < operation.floor:
             raise ViolationError(
                 LINEARIZABLE,
                 f"{operation} was answered at revision {revision} (up to entry {last}), after entry"
                 f" {operation.floor} had been answered: stale",
             )
-        self._floor = max(self._floor, places[revision])
+        self._floor = max(self._floor, self.model.index_of_revision[revision])
 
     def read_serializable(self, operation: Operation, body: bytes, error: str, now: float) -> None:
         """Check the response to a serializable read from ``operation.run``, one run of one member."""

@@ -7,6 +7,7 @@ without an entry (serializable ranges, confirmed linearizable ones) use the same
 - ``operations``: the typed requests; ``quick_decode`` and ``decode`` make them
 - ``access``: who may make them
 - ``range``, ``kv``, ``txn``, ``compares``: their execution
+- ``revision_skip``: the revision after a restore or a forced start
 - ``applier``: from an entry to its result
 
 May import: ``mvcc``, ``proto``, ``errors``. Waiting calls, Raft and permissions before a proposal (``api``)

@@ -28,6 +28,7 @@ from kvorum.proto.membership_pb2 import (
     ClusterVersionSetRequest,
     DowngradeInfoSetRequest,
 )
+from kvorum.proto.revision_skip_pb2 import RevisionSkip
 from kvorum.proto.rpc_pb2 import (
     AlarmMember,
     AlarmRequest,
@@ -46,6 +47,7 @@ from kvorum.state.apply import access, decode, kv, txn
 from kvorum.state.apply.alarms import Alarms
 from kvorum.state.apply.auth import AuthApplier
 from kvorum.state.apply.operations import KvOp, TxnOp
+from kvorum.state.apply.revision_skip import revision_after
 from kvorum.state.apply.v2 import V2Applier, V2Outcome
 from kvorum.state.auth import identity as identities
 from kvorum.state.lease.lessor import Lessor
@@ -79,8 +81,11 @@ class MembershipWriter(Protocol):
     def set_downgrade(self, enabled: bool, target: str) -> None:
         """Set whether the cluster may be downgraded, and to which version."""
 
-    def set_attributes(self, member_id: int, name: str, client_urls: list[str]) -> None:
+    def set_attributes(self, member_id: int, name: str, client_urls: list[str], *, by_v2: bool) -> None:
         """Set a member's name and client URLs."""
+
+    def has_served(self) -> bool:
+        """Return whether any member has published client URLs."""
 
 
 class Observers(Protocol):
@@ -233,6 +238,7 @@ class Applier:
         v2: applies v2 requests, which are unknown without it.
         is_awaited: returns whether a call waits for the response to the current request.
         keep: keeps the pieces of large responses. It must not raise.
+        skipped: called after the store has skipped revisions, with whether the start was forced.
     """
 
     def __init__(
@@ -248,11 +254,13 @@ class Applier:
         v2: V2Applier | None = None,
         is_awaited: Callable[[], bool] = lambda: True,
         keep: Keep = keep_in_memory,
+        skipped: Callable[[bool], None] = lambda _is_forced: None,
     ) -> None:
         self.alarms: Final = Alarms(store.table(b"alarm"))
         self._request_bytes = 0
         self.is_awaited = is_awaited
         self._keep: Final = keep
+        self._skipped: Final = skipped
         self._store: Final = store
         self._lessor: Final = lessor
         self._notify: Final = notify
@@ -273,6 +281,7 @@ class Applier:
             request_numbers.CLUSTER_VERSION_SET: self._cluster_version_set,
             request_numbers.CLUSTER_MEMBER_ATTR_SET: self._cluster_member_attr_set,
             request_numbers.DOWNGRADE_INFO_SET: self._downgrade_info_set,
+            request_numbers.REVISION_SKIP: self._revision_skip,
             **auth.operations,
         }
 
@@ -562,12 +571,26 @@ class Applier:
         self._membership.set_downgrade(request.enabled, readable_text(request.ver))
         return 0, b""
 
-    def _cluster_member_attr_set(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+    def _cluster_member_attr_set(
+        self, body: bytes, _parsed: object, by_v2: bool = False
+    ) -> tuple[int, bytes]:
         request = with_bytes(ClusterMemberAttrSetRequest).FromString(body)
         attributes = request.member_attributes
         self._membership.set_attributes(
             request.member_ID,
             readable_text(attributes.name),
             list(map(readable_text, attributes.client_urls)),
+            by_v2=by_v2,
         )
         return 0, b""
+
+    def _revision_skip(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        skip, before = RevisionSkip.FromString(body), self._store.revision
+        if skip.is_forced or not self._membership.has_served():
+            self._store.skip_revisions(revision_after(before, skip.clock_revision) - before)
+            if self._v2 is not None:
+                self._v2.skip_indexes(skip.clock_revision)
+            self._log.info("skipped revisions", last_revision=before, current_rev=self._store.revision)
+            self._skipped(skip.is_forced)
+        # This event begins the v2 tree's new history, by which a watch knows that older indexes are gone.
+        return self._cluster_member_attr_set(body, None, by_v2=True)

@@ -11,7 +11,8 @@ from collections.abc import Generator
 from typing import Final, Protocol, TypeAlias, final
 
 from kvorum.base.steps import Steps, finish
-from kvorum.storage.v2.comparison import INDEX_KEY, apply_announcement
+from kvorum.state.apply.revision_skip import revision_after
+from kvorum.storage.v2.comparison import INDEX_KEY, apply_announcement, is_unused
 from kvorum.storage.v2.errors import KEY_IS_PRESERVED, V2Error
 from kvorum.storage.v2.event import GET, V2Event
 from kvorum.storage.v2.paths import clean
@@ -97,6 +98,12 @@ class V2Applier:
         except V2Error as error:
             error.__traceback__ = None
             return error
+
+    def skip_indexes(self, by_clock: int) -> None:
+        """Skip indexes as the store skips revisions, unless no client has used the tree."""
+        if not is_unused(self._store):
+            self._store.mark_changed()
+            self._store.adopt_index(revision_after(self._store.index, by_clock))
 
     def _publish(self, request: V2Request) -> V2Error | None:
         """Apply a write below ``/0``. Only those with which members publish themselves are allowed.

@@ -448,7 +448,7 @@ class Store:
         self.compactions.schedule(revision)
 
     def skip_revisions(self, count: int) -> None:
-        """Continue ``count`` revisions later, and compact everything before (tools).
+        """Continue ``count`` revisions later, and compact everything before.
 
         As in etcd, an empty KeyValue marks the new revision. Its key is empty, so no request can read it.
         """

@@ -27,7 +27,12 @@ def repair_options() -> list[Flag]:
         Flag("archive-url", STRING, "", "the member's archive, which may have what the directory lacks"),
         Flag("archive-identity", LIST, "", "files with age secret keys, for an encrypted archive"),
         Flag("yes", BOOL, "false", "write the directory even if data is lost, without asking"),
-        Flag("bump-revision", UINT, "1000000000", "if data is lost, advance the revision by this much"),
+        Flag(
+            "bump-revision",
+            UINT,
+            "",
+            "if data is lost, skip so many revisions  [all that may have been used]",
+        ),
         Flag("force-new-cluster", BOOL, "false", "the other members are permanently lost: remove them"),
     ]
 
@@ -36,10 +41,11 @@ def run_repair(data: DataDir, params: Mapping[str, Any], *, as_json: bool) -> No
     """Repair a directory, and print the result. Raises CtlError if losses are not confirmed."""
     if params["wal_dir"] and not params["out_wal_dir"]:
         raise CtlError(EXIT_BAD_ARGUMENTS, "a member with --wal-dir needs --out-wal-dir for its new log")
-    if not 0 < params["bump_revision"] <= MAX_MAIN // 4:
+    bump = None if params["bump_revision"] == "" else params["bump_revision"]
+    if bump is not None and not 0 < bump <= MAX_MAIN // 4:
         raise CtlError(EXIT_BAD_ARGUMENTS, f"--bump-revision must be from 1 to {MAX_MAIN // 4}")
-    names = ("out_wal_dir", "archive_url", "archive_identity", "force_new_cluster", "bump_revision")
-    options = Options(Path(params["out"]), *(params[name] for name in names))
+    names = ("out_wal_dir", "archive_url", "archive_identity", "force_new_cluster")
+    options = Options(Path(params["out"]), *(params[name] for name in names), bump)
     asks = not params["yes"] and sys.stdin.isatty()
 
     def confirm(report: RepairOutcome) -> None:

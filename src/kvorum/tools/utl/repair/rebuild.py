@@ -48,7 +48,7 @@ class Base:
 class Rebuilder:
     """Builds databases in the folder ``work``. Its methods raise the errors of the archive and the disk."""
 
-    def __init__(self, sources: Sources, work: Path, bump: int) -> None:
+    def __init__(self, sources: Sources, work: Path, bump: int | None) -> None:
         self._sources = sources
         self._work = work
         self._bump = bump

@@ -18,9 +18,11 @@ from typing import Final
 from kvorum.api.v2.users import User as V2User
 from kvorum.base.keyset import name_of
 from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.member.migrate.new_cluster import revision_now
 from kvorum.proto.auth_pb2 import User
 from kvorum.proto.go_strings import raw_bytes, text
 from kvorum.server.checks.replay import Replica
+from kvorum.state.apply.revision_skip import BUMP
 from kvorum.state.auth.store import ROOT, AuthStore
 from kvorum.state.lease import codec
 from kvorum.storage.mvcc import keyvalue
@@ -48,7 +50,7 @@ _V2_AUTH_NAMES: Final = ("enabled", "users", "roles", ROOT)
 # --- before the log -----------------------------------------------------------------------------------------
 
 
-def prepare(database: Salvaged, bump: int) -> Doubts:
+def prepare(database: Salvaged, bump: int | None) -> Doubts:
     """List what the tables lack, and remove the records that depend on it."""
     doubts, damage = Doubts(), database.damage
     _prepare_keys(database, doubts)
@@ -146,7 +148,7 @@ def _lost_names(backend: Backend, table: bytes, kind: str, damage: TableDamage) 
             yield Loss(kind, "its record may be outdated, and is left out; add it again", name)
 
 
-def _prepare_v2(database: Salvaged, doubts: Doubts, bump: int) -> None:
+def _prepare_v2(database: Salvaged, doubts: Doubts, bump: int | None) -> None:
     records, damage = Records(database.backend), database.damage[NODE_TABLE]
     table = database.backend.table(NODE_TABLE)
     orphans = [(key, "") for key, _ in records.nodes()] if damage.is_stale else orphans_among(records.nodes())
@@ -162,6 +164,7 @@ def _prepare_v2(database: Salvaged, doubts: Doubts, bump: int) -> None:
         _prepare_v2_users(database, doubts, tree, {name for _, name in orphans})
     index = max([records.load_state(Stats()), *(node.modified_index for node in tree.nodes)])
     records.replace_events(())
+    bump = bump or revision_now(index) - index
     records.put_state(index + bump, Stats())
     doubts.has_lost_v2 = True
     doubts.losses.append(Loss(losses.V2, f"the history of events is lost, and the index jumps by {bump}"))
@@ -197,16 +200,17 @@ def _may_lack_all_v2_users(database: Salvaged) -> bool:
 # --- after the log ------------------------------------------------------------------------------------------
 
 
-def finish(replica: Replica, doubts: Doubts, known_revision: int, bump: int) -> None:
-    """Complete the list, and make the store safe to serve."""
+def finish(replica: Replica, doubts: Doubts, known_revision: int, bump: int | None) -> None:
+    """Complete the list, and make the store safe to serve. Without a ``bump``, the clock decides it."""
     store = replica.store
     _finish_keys(store, doubts)
     _finish_leases(replica, doubts)
-    _finish_users(replica, doubts, bump)
+    _finish_users(replica, doubts, bump or BUMP)
     _finish_v2_users(replica, doubts)
     _compact(store)
     store.compactions.finished_revision = -1  # outdated pages may have what earlier compactions have removed
-    store.skip_revisions(max(store.revision, doubts.revision, known_revision) + bump - store.revision)
+    last = max(store.revision, doubts.revision, known_revision)
+    store.skip_revisions((last + bump if bump else revision_now(last)) - store.revision)
     _compact(store)
 
 

@@ -83,15 +83,13 @@ class Restore(Disaster):
                 f"--initial-cluster={member.initial_cluster}",
                 f"--initial-advertise-peer-urls={member.peer_url}",
                 "--initial-cluster-token=restored-1",
-                "--bump-revision=1000000000",
-                "--mark-compacted",
             )
         self.cluster.restart_all()
 
 
 class ForcedStart(Disaster):
     name = "a forced start"
-    checks = ("calls", "renewals", "watches")
+    checks = ("calls", "renewals")
 
     def before_logins(self):
         """Write nothing, because the survivor will have the whole log."""

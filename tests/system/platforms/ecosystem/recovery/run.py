@@ -6,9 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
 from tests.support.waiting import WaitError, wait_until
-from tests.system.platforms.ecosystem.quiet.side import WATCHED
 from tests.system.platforms.ecosystem.recovery.disasters import DISASTERS
-from tests.system.platforms.ecosystem.recovery.users import AFTER, BEFORE
 
 _PATIENCE_SECONDS = 70
 """A program needs a restart if it has not recovered by then. This covers two renewals of a lease."""
@@ -27,7 +25,6 @@ def _lead(kind, programs, directory):
     with ExitStack() as stack, ThreadPoolExecutor(3 * len(programs)) as pool:
         disaster = kind(directory, stack)
         users = [user(name, disaster, program) for name, (user, program) in programs.items()]
-        disaster.client.put(WATCHED, BEFORE)
         for user in users:
             user.prepare()
         disaster.before_logins()
@@ -40,7 +37,6 @@ def _lead(kind, programs, directory):
         disaster.recover()
         _say(disaster, "the cluster is back")
         disaster.connect()
-        disaster.client.put(WATCHED, AFTER)
         attempts = {
             (user.name, check): pool.submit(_recovers, disaster, user, check)
             for user in users

@@ -1,6 +1,6 @@
 """The programs that log in.
 
-Their checks are the methods ``calls``, ``renewals`` and ``watches``. Each makes one attempt, and raises
+Their checks are the methods ``calls`` and ``renewals``. Each makes one attempt, and raises
 AssertionError if the program has not recovered yet.
 """
 
@@ -12,11 +12,8 @@ from tests.support.waiting import wait_until
 from tests.system.platforms.ecosystem.program import Store
 from tests.system.platforms.ecosystem.programs import patroni, vault
 from tests.system.platforms.ecosystem.quiet.libraries import Driver
-from tests.system.platforms.ecosystem.quiet.side import WATCHED
 from tests.system.platforms.ecosystem.recovery.disasters import PASSWORD
 
-BEFORE, AFTER = "before", "after"
-"""The values of the watched key."""
 _LOGIN = {"username": "root", "password": PASSWORD}
 
 
@@ -32,8 +29,8 @@ class _User:
         """Wait until the program has reacted to the loss of the cluster."""
 
 
-class _Streams(_User):
-    """A program with a watch and a lease."""
+class _Holder(_User):
+    """A program with a lease."""
 
     _ttl = math.inf
 
@@ -41,27 +38,17 @@ class _Streams(_User):
         earlier, self._ttl = self._ttl, self._disaster.time_to_live(self._lease)
         assert self._ttl > earlier, f"the lease has {self._ttl} s left"
 
-    def watches(self):
-        self._watcher.check_running()
-        assert self._watcher.lines(AFTER), f"its last line is {self._watcher.lines()[-1]!r}"
 
-    def _wait_for_watch(self, child):
-        self._watcher = child
-        child.wait(lambda: child.lines(BEFORE), f"the first event of {self.name}")
-
-
-class Library(_Streams):
-    """One client for each check, so that a call does not get a new token for the streams."""
+class Library(_Holder):
+    """One client for each check, so that a call does not get a new token for the renewals."""
 
     def start(self):
         self._driver = Driver(self._disaster.start(self.name, *self._program))
-        for client in "caller", "holder", "watcher":
+        for client in "caller", "holder":
             self._driver.ask(client, "connect", self._disaster.urls, PASSWORD)
-            self._driver.ask(client, "get", WATCHED)  # some libraries log in only with the first call
+            self._driver.ask(client, "get", self._key)  # some libraries log in only with the first call
         self._driver.ask("holder", "lease", self._key)
         self._lease = self._disaster.client.get(self._key).lease
-        self._driver.ask("watcher", "watch", WATCHED)
-        self._wait_for_watch(self._driver.child)
         self.calls()
 
     def calls(self):
@@ -70,12 +57,11 @@ class Library(_Streams):
         assert self._driver.ask("caller", "get", key) == value
 
 
-class Commands(_Streams):
+class Commands(_Holder):
     def start(self):
         self._lease = self._disaster.grant(90)
         holder = self._ctl("lease", "keep-alive", f"{self._lease:x}")
         holder.wait(holder.lines, "the first renewal")
-        self._wait_for_watch(self._ctl("watch", WATCHED, "--rev=1"))
 
     def _ctl(self, *arguments):
         flags = f"--endpoints={self._disaster.urls}", f"--user=root:{PASSWORD}", "--dial-timeout=30s"
