@@ -1,6 +1,6 @@
 """Reads passwords: whole, without an echo, and never from the command's data.
 
-A script may have a terminal at which nobody types, as under ``ssh -tt``. So a password comes from stdin if a
+A script may have a terminal without a user, as under ``ssh -tt``. So a password comes from stdin if a
 script supplies that, unless stdin holds the command's data.
 """
 

@@ -89,11 +89,11 @@ def test_only_a_complete_export_replaces_a_file(ctl, tmp_path):
     assert ctl("import", stdin=file.read_bytes()).stdout == b"imported keys: 0\n"
 
 
-def test_v2_keys_are_not_left_out_silently(ctl, member):
+def test_v2_keys_are_not_left_out_silently(ctl, member, kvorum):
     key = f"{member.url}/v2/keys/old"
     urlopen(Request(key, b"value=1", method="PUT")).close()
     try:
-        for words in (["export"], ["make-mirror", member.endpoint]):
+        for words in (["export"], ["make-mirror", kvorum.endpoint]):
             assert "--without-v2" in ctl(*words).error[0]
         assert ctl("export", "--without-v2").status == ctl("export", "app/").status == 0
     finally:

@@ -244,8 +244,8 @@ def test_the_archive_has_the_keys_past_a_compaction(kvorumctl, tmp_path):
 
         assert revert("a/", then, "--yes").status == 0
         assert list(state(client)) == [b"a/1", b"a/2"]
-        assert (revert("", moment, "--yes").status, state(client)) == (0, old)
-        future = revert("", "--to-revision=999", "--yes")
+        assert (revert("", "--from-key", moment, "--yes").status, state(client)) == (0, old)
+        future = revert("", "--from-key", "--to-revision=999", "--yes")
         assert (future.status, "999" in future.error[0], state(client)) == (1, True, old)
 
 

@@ -106,7 +106,7 @@ def _check(words: Words, params: Params) -> None:
         problem = "revert needs either --to-revision or --to-time"
     if problem:
         raise CtlError(EXIT_BAD_ARGUMENTS, problem)
-    if params["yes"] and not params["dry_run"] and not params["from_key"]:  # nobody sees the preview first
+    if params["yes"] and not params["dry_run"] and not params["from_key"]:  # no user sees the preview first
         refuse_empty_prefix(words[0], "revert")
 
 
