@@ -38,6 +38,9 @@ def _lifetime(params: Mapping[str, Any]) -> timedelta:
 
 def _check(words: Sequence[str], params: Mapping[str, Any], *formats: str) -> None:
     """Refuse an unsupported format, and an empty path, which would mean the current directory."""
+    from kvorum.tools.utl.cert.files import read_pipe
+
+    read_pipe.cache_clear()  # an earlier command of this process may have read another pipe at the same path
     if params["write_out"] not in ("simple", *formats):
         raise CtlError(EXIT_BAD_FEATURE, f"{params['write_out']} not supported as output format")
     if "" in (*words, params["certs_dir"]):

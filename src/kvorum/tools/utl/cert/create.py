@@ -17,7 +17,7 @@ from kvorum.net.tls.pem import Block
 from kvorum.net.tls.trust.chain_link import ChainLink
 from kvorum.runtime.system.file_sync import make_folder
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
-from kvorum.tools.utl.cert.files import create_file, find, read_certificates, read_chain, read_keys
+from kvorum.tools.utl.cert.files import create_file, find, is_pipe, read_certificates, read_chain, read_keys
 from kvorum.tools.utl.cert.listing import check_ca_expiry
 from kvorum.tools.utl.cert.signing import Authority, PrivateKey, new_authority
 
@@ -118,7 +118,7 @@ def _check_absent(paths: Sequence[Path]) -> None:
 def _read_authority(directory: Path, name: str) -> Authority:
     path, key_path = directory / f"{name}.crt", directory / f"{name}.key"
     for needed in (path, key_path):
-        if not is_file(needed):
+        if not is_file(needed) and not is_pipe(needed):
             problem = f"{needed} is missing; --certs-dir must contain the certificate and the key of the CA"
             raise CtlError(EXIT_ERROR, problem)
     for key in read_keys(key_path):

@@ -8,6 +8,7 @@ import sys
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -24,6 +25,7 @@ from kvorum.tools.utl.cert.signing import PrivateKey
 
 CERTIFICATE_SUFFIXES: Final = (".crt", ".cert", ".pem")
 _SEARCHED_SUFFIXES: Final = (*CERTIFICATE_SUFFIXES, ".cer")
+_CA_FILE: Final = re.compile(r"(.+-)?ca\.(crt|key)")
 _KINDS: Final = ("CERTIFICATE", "X509 CERTIFICATE")
 _CERTIFICATE: Final = re.compile(
     r"-----BEGIN ((?:X509 )?CERTIFICATE)-----(\s*)[^-]*-----END \1-----", re.ASCII
@@ -32,19 +34,37 @@ _SEARCHED_BYTES: Final = 1024 * 1024
 """How much is read of a file whose name does not tell its content. The public CAs together take a quarter."""
 
 
+_STDIN: Final = ("-", "/dev/stdin")
+
+
+def is_pipe(path: Path) -> bool:
+    """Return whether a path names stdin or a pipe."""
+    return str(path) in _STDIN or path.is_fifo()
+
+
+@cache
+def read_pipe(path: Path) -> bytes:
+    """Return the content of a pipe. It is kept, because a command looks for certificates, keys and lists."""
+    return sys.stdin.buffer.read() if str(path) in _STDIN else path.read_bytes()
+
+
 def find(path: Path, suffixes: Sequence[str] = ()) -> list[Path]:
     """Return a file itself, or the files in a directory and its direct subdirectories, by any suffixes."""
-    if not is_dir(path):
+    if is_pipe(path) or not is_dir(path):
         return [path]
     found: list[Path] = []
     for entry in sorted(path.iterdir()):
         if not entry.name.startswith(".") and entry.name != "lost+found":
             found += sorted(entry.iterdir()) if is_dir(entry) else [entry]
-    return [file for file in found if (not suffixes or file.suffix.lower() in suffixes) and is_file(file)]
+    # Any other pipe may belong to another program, and have no writer.
+    found = [one for one in found if is_file(one) or (_CA_FILE.fullmatch(one.name) and is_pipe(one))]
+    return [file for file in found if not suffixes or file.suffix.lower() in suffixes]
 
 
 def _content(path: Path, expected: Sequence[str] = ()) -> bytes:
     """Read a file. Unless it has an expected suffix, it may be large or unreadable."""
+    if is_pipe(path):
+        return read_pipe(path)
     if path.suffix.lower() in expected:
         return path.read_bytes()
     with suppress(OSError), path.open("rb") as file:
@@ -111,7 +131,7 @@ def read_chain(path: Path) -> list[ChainLink]:
 
     As in a member, a malformed root does not spoil a bundle, unless another certificate in it needs it.
     """
-    data = path.read_bytes()
+    data = read_pipe(path) if is_pipe(path) else path.read_bytes()
     blocks = blocks_of(data)
     try:
         chain = [ChainLink(block.der) for block in blocks if block.kind in _KINDS]
@@ -162,6 +182,8 @@ def substitute(path: Path, replacements: Mapping[bytes, ChainLink]) -> bytes:
                 return replaced(block).text.decode().rstrip().replace("\n", match[2] or "\n")
         return match[0]
 
+    if is_pipe(path):
+        raise CtlError(EXIT_ERROR, f"cannot renew {path} in place, because it is a pipe; no file was changed")
     old = path.read_bytes()
     encoding = json.detect_encoding(old)
     try:
