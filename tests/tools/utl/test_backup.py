@@ -1,5 +1,6 @@
 """Status and restoration of backups, compared with etcdutl. Restored members of both form one cluster."""
 
+import gzip
 import hashlib
 import json
 import shutil
@@ -274,6 +275,9 @@ def test_invalid_restorations_are_refused(backup: tuple[Path, int], tmp_path: Pa
     assert "missing hash but --skip-hash-check=false" in refused(kvorumutl, bare, target)
     assert "expected sha256" in refused(kvorumutl, changed, target)
     assert "it is truncated" in refused(kvorumutl, cut, target, "--skip-hash-check")
+    (tmp_path / "packed").write_bytes(gzip.compress(content))
+    for file in (cut, tmp_path / "packed"):
+        assert "--skip-hash-check" not in refused(kvorumutl, file, target)
     assert "none: no such file" in refused(kvorumutl, tmp_path / "none", target)
     assert "couldn't find local name" in refused(kvorumutl, saved, target, "--name=other")
     assert "--initial-cluster has default=" in refused(

@@ -130,7 +130,12 @@ def test_a_backup_of_a_converted_directory_has_kvorums_writes(
         assert len(ask(restored, "/v2/keys/dir")["node"]["nodes"]) == 2
     assert kvorumutl("convert", "--to-etcd", "--without-v2", "--data-dir", etcd.data_dir).status == 0
     done = kvorumutl("backup", "--data-dir", etcd.data_dir, "--backup-dir", tmp_path / "b")
-    assert (done.status, "is a data directory of etcd" in done.stderr) == (1, True)
+    assert done.status == 0, done.stderr
+    with (
+        successor(etcd, process.kvorum(), at=tmp_path / "b") as restored,
+        Client(restored.endpoint) as client,
+    ):
+        assert client.get(b"v3") == b"1"
 
 
 def test_a_failed_backup_leaves_nothing(stopped: Stopped, tmp_path: Path, kvorumutl: Run) -> None:
@@ -184,7 +189,8 @@ def test_an_old_copy_of_the_log_is_refused(
         member.start()
     places = ("--data-dir", member.data_dir, "--wal-dir", tmp_path / "old log")
     done = kvorumutl("backup", *places, "--backup-dir", tmp_path / "backup")
-    assert (done.status, "does not belong to the log" in done.stderr) == (1, True)
+    cause = "does not belong to the log" if state == "running" else "synced at the last stop are lost"
+    assert (done.status, cause in done.stderr) == (1, True)
 
 
 def test_a_folder_with_the_temporary_name_of_the_log_is_kept(

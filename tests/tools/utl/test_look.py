@@ -17,7 +17,6 @@ from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.raft.codec import encode_conf_change_v2
 from kvorum.raft.types import ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2, ConfChangeSingle, ConfChangeV2, Entry
 from kvorum.storage.mvcc.store import Store
-from kvorum.storage.mvcc.sync_record import skip_sync
 from kvorum.storage.snapshot.pending_install import finish_install, received_path
 from kvorum.storage.wal.errors import WalLockedError
 from kvorum.storage.wal.segments import DirectoryLock
@@ -126,6 +125,7 @@ def test_defrag(stopped: Stopped, kvorumutl: Run) -> None:
 def test_a_member_that_has_not_installed_a_received_snapshot(stopped: Stopped, kvorumutl: Run) -> None:
     newest = int(sorted(stopped.snap.glob("*.snap"))[-1].stem.rpartition("-")[2], 16)
     received = received_path(str(stopped.snap), newest)
+    last = f"--rev={stopped.revision}"  # the made-up file gets some entries a second time
     stopped.database.rename(received)
     for path, index in ((received, newest), (str(stopped.database), 1)):
         store = Store.open(path, clock=time.monotonic)
@@ -134,10 +134,10 @@ def test_a_member_that_has_not_installed_a_received_snapshot(stopped: Stopped, k
     for _ in range(2):
         assert kvorumutl("verify", stopped.root).stdout.startswith("all is well: ")
         assert json.loads(kvorumutl("status", stopped.root, "-w", "json").stdout)["keys"] == stopped.keys
-        assert kvorumutl("hashkv", stopped.root).stdout.startswith(f"{stopped.hashes[0]}, ")
+        assert kvorumutl("hashkv", stopped.root, last).stdout.startswith(f"{stopped.hashes[0]}, ")
         assert kvorumutl("defrag", "--data-dir", stopped.root).status == 0
     assert finish_install(str(stopped.snap), str(stopped.database), newest)
-    assert kvorumutl("hashkv", stopped.root).stdout.startswith(f"{stopped.hashes[0]}, ")
+    assert kvorumutl("hashkv", stopped.root, last).stdout.startswith(f"{stopped.hashes[0]}, ")
 
 
 def test_migrate(original: Stopped, kvorumutl: Run) -> None:
@@ -177,26 +177,6 @@ def test_keys(original: Stopped, kvorumutl: Run) -> None:
     assert len(lines) == 1 + original.keys
     assert lines[1] == '33\t33\t1\t0\t"bin\\xff\\x00"\t"\\x00\\xff"'
     assert lines[2] == '2\t22\t3\t0\t"key0"\t"value 20"'
-
-
-@pytest.mark.parametrize("command", ["dump keys", "hashkv", "status"])
-def test_keys_that_are_only_in_the_log_are_reported(stopped: Stopped, kvorumutl: Run, command) -> None:
-    """A member that was killed has not committed its last writes to the database."""
-    assert not kvorumutl(*command.split(), stopped.root).stderr
-    store = Store.open(str(stopped.database), clock=time.monotonic)
-    store.applied.index -= 1
-    store.close()
-    assert "may lack the last writes" in kvorumutl(*command.split(), stopped.root).stderr
-    assert "may lack the last writes" in kvorumutl("snapshot", "status", stopped.database).stderr
-
-
-def test_the_database_of_a_killed_member_is_no_complete_backup(stopped, kvorumutl, tmp_path) -> None:
-    assert not kvorumutl("snapshot", "status", stopped.database).stderr
-    Store.open(str(stopped.database), clock=time.monotonic, member_sync=skip_sync).backend.abandon()
-    restore = "restore", "--skip-hash-check", f"--data-dir={tmp_path / 'restored'}"
-    for words in (["status"], restore):
-        done = kvorumutl("snapshot", *words, stopped.database)
-        assert (done.status, "may lack the last writes" in done.stderr) == (0, True)
 
 
 def test_some_keys(original: Stopped, kvorumutl: Run) -> None:

@@ -35,6 +35,7 @@ def test_verify_checks_only_the_member_and_mentions_its_retirement(repaired, kvo
     "command",
     [
         "backup --data-dir={root} --backup-dir={out}",
+        "backup --data-dir={root} --backup-dir={out} --peer-urls=http://localhost:2380",
         "repair {root} --out={out}",
         "convert --to-etcd --data-dir={root} --out={out}",
         "snapshot restore {root}/member/snap/db --skip-hash-check --data-dir={out}",
@@ -44,7 +45,11 @@ def test_a_new_directory_has_none_of_these_files(repaired, kvorumutl, tmp_path, 
     out = tmp_path / "out"
     if command.startswith("repair"):  # it writes nothing for intact files
         min(repaired.snap.glob("*.snap")).write_bytes(b"damaged")
-    done = kvorumutl(*(word.format(root=repaired.root, out=out) for word in command.split()))
+    words = [word.format(root=repaired.root, out=out) for word in command.split()]
+    if not command.startswith("repair") and "--peer-urls" not in command:
+        assert "has given up these files" in kvorumutl(*words).stderr
+        (repaired.root / "member" / layout.RETIRED_FILE).unlink()
+    done = kvorumutl(*words)
     assert done.status == 0, done.stderr
     names = {path.name for path in out.rglob("*")}
     assert "db" in names

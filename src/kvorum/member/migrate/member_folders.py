@@ -21,6 +21,7 @@ from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX, Interrupte
 from kvorum.storage.snapshot.snap_file import SnapFileError, read_snap_file, snap_name
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import SnapshotNotFoundError
+from kvorum.storage.wal.expected import NOTHING_EXPECTED, Expected
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.recovery import valid_snapshots
 from kvorum.storage.wal.segments import parse_segment_name
@@ -52,6 +53,8 @@ class MemberFolders:
 
     member: Path
     wal: Path
+    expected: Expected = NOTHING_EXPECTED
+    """The least that the log must have when it is read."""
 
     @property
     def snap(self) -> Path:
@@ -117,7 +120,7 @@ class MemberFolders:
 
     def _read_after(self, snapshot: Snapshot) -> MemberLog:
         start = WalSnapshot(snapshot.metadata.index, snapshot.metadata.term)
-        metadata, state, entries = Wal.open_for_read(str(self.wal), start).read_all()
+        metadata, state, entries = Wal.open_for_read(str(self.wal), start).read_all(self.expected)
         return MemberLog(Metadata.FromString(metadata), state, snapshot, entries)
 
     def _snapshots(self) -> Iterator[Snapshot]:

@@ -25,15 +25,17 @@ from crc32c import crc32c
 
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import INITIAL_MAP_BYTES
-from kvorum.base.presence import exists, is_dir
+from kvorum.base.presence import exists
 from kvorum.base.urls import Url, parse_cluster, parse_urls
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.config.typos import member_name_problem
 from kvorum.member.migrate import new_cluster
+from kvorum.member.start import skip_request
 from kvorum.member.start.initial_cluster import JoinError, initial_members
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.runtime.system.platforms import require_64_bits
+from kvorum.state.apply.revision_skip import BUMP
 from kvorum.storage import layout
 from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.lmdb.library import lock_path
@@ -83,13 +85,24 @@ def as_bbolt(path: Path, folder: Path | None = None) -> Iterator[Path]:
         BackupError: The database is damaged, or has a newer format.
         OSError: The file cannot be read.
     """
+    if data := DataDir.around(path):
+        from kvorum.tools.utl.stopped_member import with_its_log
+
+        with with_its_log(data, folder) as whole, _exported(whole, folder) as file:
+            yield file
+    else:
+        with _exported(path, folder) as file:
+            yield file
+
+
+@contextmanager
+def _exported(path: Path, folder: Path | None) -> Iterator[Path]:
     if not is_lmdb_file(str(path)):
         yield path
         return
     import asyncio  # imported late, because a backup needs none of these
 
     from kvorum.runtime.helpers import process
-    from kvorum.storage.snapshot.export_bbolt import ExportResult
 
     require_64_bits()
     with tempfile.NamedTemporaryFile(prefix="kvorumutl-", dir=folder) as file:
@@ -98,18 +111,12 @@ def as_bbolt(path: Path, folder: Path | None = None) -> Iterator[Path]:
         if done.code:
             reason = "the file is truncated or damaged" if done.code < 0 else done.error
             raise BackupError(f"cannot read {path}: {reason}")
-        if has_record(str(path)) or _is_behind_its_log(path, ExportResult.from_line(done.first_line).index):
+        if has_record(str(path)):
             warn(
                 f"{path} may lack the last writes, because its member was not shut down cleanly; to keep"
-                " those in its log, start a copy of the whole data directory with --force-new-cluster"
+                " those in its log, name the file in the member's own directory"
             )
         yield Path(file.name)
-
-
-def _is_behind_its_log(database: Path, index: int) -> bool:
-    """Return whether a file lies beside a longer log. Another tool may have removed the sign of the crash."""
-    data = DataDir(database.resolve().parent.parent.parent)
-    return data.snap == database.resolve().parent and is_dir(data.wal) and data.may_have_entries_after(index)
 
 
 def read_backup(path: Path) -> BackupStatus:
@@ -168,8 +175,8 @@ class Restore:
     initial_cluster_token: str = "etcd-cluster"  # noqa: S105 - a name
     peer_urls: str = "http://localhost:2380"
     skip_hash_check: bool = False
-    bump_revision: int = new_cluster.BUMP
-    """How many revisions to skip after the backup's last one. All revisions before count as compacted."""
+    bump_revision: int | None = None
+    """How many revisions to skip after the backup's last one. By default, the first start decides that."""
     used_revisions: Sequence[tuple[int | None, int]] = ()
     """The IDs of earlier clusters, each with a revision that it has reached and that the bump must exceed."""
 
@@ -210,6 +217,8 @@ class Restore:
             members, local = self._members(self._make_database(snap / layout.DATABASE_FILE))
             self._make_new_cluster(str(snap / layout.DATABASE_FILE), members)
             new_cluster.make_log(wal, snap, members, local)
+            if self.bump_revision is None:
+                skip_request.leave(unfinished)
             if not is_inside:  # the log comes first: the files are complete when the member's folder exists
                 wal.rename(data.wal)
                 sync_path(data.wal.parent)
@@ -256,15 +265,17 @@ class Restore:
     def _make_new_cluster(self, path: str, members: Sequence[MemberInfo]) -> None:
         store = Store.open(path, clock=time.monotonic, with_keys=False)
         try:
-            new_cluster.bump_revision(store, self.bump_revision)
-            self._check_unused(store.revision, members)
+            last = store.revision
+            new_cluster.skip_revisions(store, self.bump_revision or 0)
+            first = new_cluster.revision_now(last) if self.bump_revision is None else store.revision
+            self._check_unused(last, first, members)
             new_cluster.replace_members(store, members, warn)
         finally:
             store.close()
         os.unlink(lock_path(path))
 
-    def _check_unused(self, revision: int, members: Sequence[MemberInfo]) -> None:
-        """Refuse a bump that is too small, unless the new cluster is already serving on the other hosts."""
+    def _check_unused(self, restored: int, revision: int, members: Sequence[MemberInfo]) -> None:
+        """Refuse a first revision that was used, unless the new cluster already serves on the other hosts."""
         own = request_ids.cluster_id(member.id for member in members)
         reached = {cluster for cluster, last in self.used_revisions if last >= revision}
         others = (parse_urls(member.peer_urls) for member in members if member.name != self.name)
@@ -272,7 +283,7 @@ class Restore:
             return
         used = max((last for _, last in self.used_revisions), default=0)
         if used >= revision:
-            bump = self.bump_revision + ((used - revision) // new_cluster.BUMP + 1) * new_cluster.BUMP
+            bump = ((used - restored) // BUMP + 1) * BUMP
             raise BackupError(
                 f"the restored cluster would begin at revision {revision}, but a timeline of the archive has"
                 f" reached {used}: give --bump-revision={bump} on every host. If the other hosts were"
@@ -292,6 +303,9 @@ def _check_digest(backup: Path) -> None:
     """Check the SHA-256 after the database."""
     try:
         has_digest = check_digest(str(backup))
+        if not has_digest and not is_lmdb_file(str(backup)):
+            with BboltReader(str(backup)):  # no flag helps with a truncated file, or with another format
+                pass
     except BboltError as error:
         raise BackupError(str(error)) from error
     if not has_digest:

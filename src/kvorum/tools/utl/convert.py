@@ -18,28 +18,29 @@ from kvorum.member.migrate.import_etcd_member import (
     convert,
     is_etcd_member,
 )
-from kvorum.member.migrate.member_folders import MemberFolders, TakeoverError, creating
+from kvorum.member.migrate.member_folders import MemberFolders, MemberLog, TakeoverError, creating
 from kvorum.member.migrate.old_layout import check_unchanged
 from kvorum.member.migrate.old_members import has_v2_keys
-from kvorum.server.checks.log_check import find_mismatch
 from kvorum.storage import layout
+from kvorum.storage.mvcc.store import Store
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.tools.utl.datadir import DataDir
+from kvorum.tools.utl.stopped_member import check_is_current, checked_folders, checked_log, stopped_member
 
 
-def convert_directory(data_dir: Path, wal_dir: str, out: Path, out_wal_dir: str) -> Converted:
+def convert_directory(data: DataDir, out: Path, out_wal_dir: str) -> Converted:
     """Convert an etcd member. If that fails, ``out`` is removed.
 
     Raises:
         TakeoverError: The source has no stopped etcd member, or the target exists.
         BackendError, WalError, OSError: A file is damaged, or the disk failed.
     """
-    original = MemberFolders.of(data_dir, wal_dir)
+    data_dir, original = data.root, checked_folders(data)
     if is_dir(layout.converted_folder(data_dir)):
         raise TakeoverError(f"Kvorum has taken over {data_dir}, and has newer data: copy the whole directory")
     if not is_etcd_member(original):
         raise TakeoverError(f"{data_dir} is not a data directory of etcd")
-    with new_directory(out, out_wal_dir) as target:
+    with data.stopped(), new_directory(out, out_wal_dir) as target:
         return convert(original, target)
 
 
@@ -63,33 +64,47 @@ def convert_to_etcd(
         TakeoverError, DataDirError: The source has no Kvorum member, or the target exists.
         BackendError, WalError, OSError: The member is running, a file is damaged, or the disk failed.
     """
-    check_is_kvorum(data)
-    with data.locked():
-        source = MemberFolders(data.member, data.wal)
-        if out is None and layout.database_file(data.snap) != MemberFolders.of(data.root, "").database:
-            raise TakeoverError(f"{data.root} has an older format: start Kvorum on it first, or use --out")
-        log = source.read_log()
-        ids = log.metadata
-        with data.store() as store:
-            if mismatch := find_mismatch(store, ids.NodeID, log.snapshot.metadata, log.entries):
-                raise TakeoverError(f"the database does not belong to the log: {mismatch}; check --wal-dir")
-            version = Cluster(ids.ClusterID, ids.NodeID, store).version
-            # etcd 3.6 refuses to start with v2 keys, and earlier releases keep them.
-            is_new = tuple(map(int, (version or "0.0").split(".")[:2])) >= (3, 7)
-            if is_new and not discards_v2 and has_v2_keys(store):
+    _check_is_kvorum(data)
+    if out is None:
+        with data.locked():
+            if layout.database_file(data.snap) != MemberFolders.of(data.root, "").database:
                 raise TakeoverError(
-                    f"the member has v2 keys or users, which etcd discards at the cluster version {version}:"
-                    " add --without-v2 if you need only the v3 data"
+                    f"{data.root} has an older format: start Kvorum on it first, or use --out"
                 )
-        if out is None:
-            hand_to_etcd(source, log)
-        else:
-            with new_directory(out, out_wal_dir) as target, creating(target) as folders:
-                write_etcd_files(folders, data.database, ids, log.state, log.entries)
+            with data.store() as store:
+                log = checked_log(data, store)
+                done = _exported(data, store, log, discards_v2)
+            hand_to_etcd(MemberFolders(data.member, data.wal), log)
+        return done
+    with (
+        new_directory(out, out_wal_dir) as target,
+        creating(target) as folders,
+        stopped_member(data, folders.snap) as member,
+    ):
+        log, copy = member.log, folders.snap / "copy"
+        done = _exported(data, member.store, log, discards_v2)
+        member.save(copy)
+        write_etcd_files(folders, copy, log.metadata, log.state, log.entries)
+        copy.unlink()
+    return done
+
+
+def _exported(data: DataDir, store: Store, log: MemberLog, discards_v2: bool) -> Exported:
+    """Return the result of a conversion. Raises TakeoverError if it would lose v2 keys."""
+    check_is_current(data, log)  # etcd would vote with these files
+    ids = log.metadata
+    version = Cluster(ids.ClusterID, ids.NodeID, store).version
+    # etcd 3.6 refuses to start with v2 keys, and earlier releases keep them.
+    is_new = tuple(map(int, (version or "0.0").split(".")[:2])) >= (3, 7)
+    if is_new and not discards_v2 and has_v2_keys(store):
+        raise TakeoverError(
+            f"the member has v2 keys or users, which etcd discards at the cluster version {version}:"
+            " add --without-v2 if you need only the v3 data"
+        )
     return Exported(ids.NodeID, ids.ClusterID, log.last_index, version)
 
 
-def check_is_kvorum(data: DataDir) -> None:
+def _check_is_kvorum(data: DataDir) -> None:
     """Raise TakeoverError if etcd has used a directory last."""
     original = MemberFolders.of(data.root, data.wal_dir)
     if data.member != original.member:

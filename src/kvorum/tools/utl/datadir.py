@@ -3,28 +3,36 @@
 ``storage/layout.py`` describes the directory.
 """
 
+import errno
+import os
+import shutil
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final, final
 
-from kvorum.base.presence import exists, is_dir, is_file
+from kvorum.base.presence import exists, is_dir, is_file, matching
 from kvorum.raft.codec import decode_entry
 from kvorum.storage import layout
-from kvorum.storage.damage import REMEDY
+from kvorum.storage.damage import REMEDY, reading
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.lmdb.files import check_format
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.ownership import hand_over
-from kvorum.storage.snapshot.bbolt_reader import is_bbolt_file
+from kvorum.storage.snapshot.bbolt_format import BboltError
+from kvorum.storage.snapshot.bbolt_reader import check_digest, is_bbolt_file
 from kvorum.storage.snapshot.pending_install import awaits_install, received_path
-from kvorum.storage.wal.errors import WalError
+from kvorum.storage.wal.disk import lock_like_etcd
+from kvorum.storage.wal.errors import WalError, WalLockedError
 from kvorum.storage.wal.reader import LogReader
 from kvorum.storage.wal.record import ENTRY_TYPE, WalSnapshot
 from kvorum.storage.wal.recovery import read_log, valid_snapshots
 from kvorum.storage.wal.segments import LOCK_NAME, wait_for_lock
+
+_LOCK_RETRY_SECONDS: Final = 0.02
 
 
 class DataDirError(Exception):
@@ -39,16 +47,33 @@ class DataDir:
     wal_dir: str = ""
     """The member's ``--wal-dir``, if it has one."""
     wait_seconds: float = 0.0
-    """How long ``locked`` waits for a member to stop."""
+    """How long ``locked`` and ``stopped`` wait for a member to stop."""
+    moved: Path | None = None
+    """The member's folder, if an operator has given it another name."""
+
+    @classmethod
+    def around(cls, file: Path) -> "DataDir | None":
+        """Return the directory in which a file is the member's database, or None for a backup or a copy."""
+        file = Path(os.path.realpath(file))
+        member = file.parent.parent
+        data = cls(member.parent, moved=member)
+        if file != layout.database_file(data.snap) or not is_file(file):
+            return None
+        with suppress(BboltError):
+            if check_digest(str(file)):
+                return None
+        return data if member.name == layout.MEMBER or matching(data.wal, "*.wal") else None
 
     @property
     def member(self) -> Path:
         """The member's folder."""
-        return layout.member_folder(self.root)
+        return self.moved or layout.member_folder(self.root)
 
     @property
     def wal(self) -> Path:
         """Folder of the WAL segments."""
+        if self.moved:
+            return Path(self.wal_dir or self.moved / "wal")
         return layout.wal_folder(self.root, self.wal_dir)
 
     @property
@@ -82,11 +107,50 @@ class DataDir:
         database = self.database
         if not is_file(database):
             raise DataDirError(f"there is no database {database}; {REMEDY}")
+        if not database.stat().st_size:  # LMDB would create a database in it
+            raise DamagedDatabaseError(str(database), "it is truncated to 0 bytes")
         return database
+
+    def _require_member(self) -> None:
+        if is_dir(self.member):
+            return
+        hint, aside = "", self.root / layout.SET_ASIDE
+        if exists(self.root / layout.UNFINISHED_COMMAND_FILE) or exists(layout.unfinished(self.member)):
+            hint = "; the `kvorumutl` that creates it is still running, or was interrupted"
+        elif is_dir(aside):
+            hint = f"; each numbered folder in {aside} is a former data directory"
+        raise DataDirError(f"{self.root} is not a data directory: {self.member} does not exist{hint}")
+
+    @contextmanager
+    def stopped(self) -> Iterator[None]:
+        """Keep Kvorum and etcd from starting on the directory, without writing to it.
+
+        Raises:
+            DataDirError: The folder is not a data directory.
+            WalLockedError: A member is running on it.
+        """
+        self._require_member()
+        end = time.monotonic() + self.wait_seconds
+        with ExitStack() as handles:
+            # etcd locks only its log, and an operator may have deleted the lock file.
+            for folder, pattern in ((self.member, LOCK_NAME), (self.wal, "*.wal")):
+                for path in matching(folder, pattern)[-1:]:
+                    handle = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+                    handles.callback(os.close, handle)
+                    while not _try_shared_lock(handle):
+                        if time.monotonic() >= end:
+                            pid = os.pread(handle, 32, 0).strip()
+                            raise WalLockedError(
+                                f"cannot lock data directory {self.member}: it is held by another process"
+                                + (f" (pid {pid.decode()})" if pid.isdigit() else "")
+                                + "; stop the member first"
+                            )
+                        time.sleep(_LOCK_RETRY_SECONDS)
+            yield
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """Lock the directory, so that no member can start on it.
+        """Lock the directory for a command that changes it, and undo unsynced commits as a start would.
 
         Raises:
             DataDirError: The folder is not a data directory.
@@ -94,10 +158,7 @@ class DataDir:
             WalLockedError: A member is running on it.
             OSError: The lock cannot be acquired.
         """
-        if not is_dir(self.member):
-            aside = self.root / layout.SET_ASIDE
-            hint = f"; each numbered folder in {aside} is a former data directory" if is_dir(aside) else ""
-            raise DataDirError(f"{self.root} is not a data directory: {self.member} does not exist{hint}")
+        self._require_member()
         path = self.member / LOCK_NAME
         if path.is_symlink():  # root would overwrite the file that it names
             raise DataDirError(f"{path} is a link to another file: remove it")
@@ -118,31 +179,60 @@ class DataDir:
 
     @contextmanager
     def store(self) -> Iterator[Store]:
-        """Open the database without writing to it.
+        """Open the database of a ``locked`` directory.
 
         Raises:
             DataDirError: There is no database.
             BackendError: The database cannot be opened, or is inconsistent.
         """
-        database = self.require_database()
-        if not database.stat().st_size:  # LMDB would create a database in it
-            raise DamagedDatabaseError(str(database), "it is truncated to 0 bytes")
-        store = Store.open(str(database), clock=time.monotonic, read_only=True)
+        store = Store.open(str(self.require_database()), clock=time.monotonic, read_only=True)
         try:
             yield store
         finally:
             store.backend.abandon()
 
-    def may_have_entries_after(self, index: int) -> bool:
-        """Return whether the log has entries after an index, or cannot be read."""
-        try:
-            return LogScan(self.wal).last_index > index
-        except (WalError, OSError):
-            return True
+    @contextmanager
+    def copy_of_store(self, folder: Path | None = None) -> Iterator[Store]:
+        """Open a copy of the database in ``folder``, or in ``TMPDIR``. Raises as ``store`` does.
+
+        Opening a database writes to its folder, and after a crash to the file itself.
+        """
+        database = self.require_database()
+        with TemporaryDirectory(prefix="kvorumutl-", dir=folder) as temporary:
+            copy = os.path.join(temporary, database.name)
+            try:
+                with reading(str(database)):
+                    shutil.copyfile(database, copy)
+            except OSError as error:
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                    raise
+                place = folder or f"{os.path.dirname(temporary)}, which TMPDIR chooses"
+                raise DataDirError(f"there is no space for a copy of {database} in {place}") from None
+            try:
+                store = Store.open(copy, clock=time.monotonic, synced=False)
+                try:
+                    yield store
+                finally:
+                    store.backend.abandon()
+            except DamagedDatabaseError as error:
+                raise DamagedDatabaseError(str(database), error.fault) from None
+            except BackendError as error:
+                error.args = (str(error).replace(copy, str(database)),)
+                raise
 
     def snap_names(self) -> list[str]:
         """Return the names of the ``.snap`` files, oldest first."""
         return sorted(path.name for path in self.snap.glob("*.snap")) if is_dir(self.snap) else []
+
+
+def _try_shared_lock(handle: int) -> bool:
+    try:
+        lock_like_etcd(handle, exclusive=False)
+    except OSError as error:
+        if error.errno in (errno.EAGAIN, errno.EACCES):
+            return False
+        raise
+    return True
 
 
 @final

@@ -7,7 +7,7 @@ It has etcd's format, so Kvorum and etcd can start on it, with the v2 keys. The 
 2. It applies the rest of the log to the copy. The commit index on disk may be older than the last answers, so
    no entry is left out, as with ``--force-new-cluster`` (``member/migrate/force_new_cluster.py``).
 3. It replaces the members by one with a new ID. So the old cluster refuses a member that starts on the
-   backup. No restore follows, so the revision is bumped now.
+   backup. Revisions are skipped now, because etcd may start on it, and again when Kvorum does.
 
 Source: etcd 3.5 ``etcdutl/backup_command.go``, for the flags.
 """
@@ -29,7 +29,8 @@ from kvorum.cluster.v2 import V2Members
 from kvorum.member.migrate.export_etcd_member import write_etcd_files
 from kvorum.member.migrate.force_new_cluster import keep_vote
 from kvorum.member.migrate.member_folders import MemberFolders, MemberLog, creating
-from kvorum.member.migrate.new_cluster import bump_revision
+from kvorum.member.migrate.new_cluster import skip_revisions
+from kvorum.member.start import skip_request
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import NONE, ConfState, Entry, HardState
@@ -43,8 +44,9 @@ from kvorum.storage.v2.store import V2Store
 from kvorum.storage.wal.errors import WalError, WalLockedError
 from kvorum.telemetry.logging import Logger
 from kvorum.tools.utl.backup import BackupError
-from kvorum.tools.utl.convert import check_is_kvorum, new_directory
+from kvorum.tools.utl.convert import new_directory
 from kvorum.tools.utl.datadir import DataDir
+from kvorum.tools.utl.stopped_member import check_is_current, stopped_member
 
 _ATTEMPTS: Final = 5
 """A running member may replace or remove a file while it is read, but not five times in a row."""
@@ -56,7 +58,13 @@ class _DisturbedError(BackupError):
 
 
 def back_up_directory(
-    data: DataDir, out: Path, out_wal_dir: str, *, with_v3: bool, bump: int, peer_urls: Sequence[str] = ()
+    data: DataDir,
+    out: Path,
+    out_wal_dir: str,
+    *,
+    with_v3: bool,
+    bump: int | None,
+    peer_urls: Sequence[str] = (),
 ) -> int:
     """Write a backup, and return its log index. If that fails, ``out`` is removed.
 
@@ -67,10 +75,9 @@ def back_up_directory(
         BackupError, TakeoverError, DataDirError: The source has no complete member, or the target exists.
         BackendError, WalError, OSError: A file is damaged, or the disk failed.
     """
-    check_is_kvorum(data)
     with new_directory(out, out_wal_dir) as target, creating(target) as folders:
         copy = folders.snap / "copy"
-        old, entries = _copy_member(data, copy)
+        old, entries = _copy_member(data, copy, is_rescue=bool(peer_urls))
         store = Store.open(str(copy), clock=time.monotonic, synced=False)
         try:
             metadata = _make_new_cluster(store, old, entries, peer_urls, bump)
@@ -78,30 +85,33 @@ def back_up_directory(
         finally:
             store.close()
         write_etcd_files(folders, copy, metadata, state, (), with_v3=with_v3)
+        if bump is None:
+            skip_request.leave(folders.member)
         copy.unlink()
         os.unlink(lock_path(str(copy)))
     return state.commit
 
 
-def _copy_member(data: DataDir, copy: Path) -> tuple[Metadata, list[Entry]]:
+def _copy_member(data: DataDir, copy: Path, *, is_rescue: bool) -> tuple[Metadata, list[Entry]]:
     """Copy a member's database. Returns its IDs, and the log entries that the copy lacks."""
     for _ in range(_ATTEMPTS - 1):
         try:
-            return _copy_once(data, copy)
+            return _copy_once(data, copy, is_rescue)
         except _DisturbedError:
             copy.unlink(missing_ok=True)
             time.sleep(_RETRY_SECONDS)
-    return _copy_once(data, copy)
+    return _copy_once(data, copy, is_rescue)
 
 
-def _copy_once(data: DataDir, copy: Path) -> tuple[Metadata, list[Entry]]:
+def _copy_once(data: DataDir, copy: Path, is_rescue: bool) -> tuple[Metadata, list[Entry]]:
     """Make one attempt. The log comes first, because the member removes entries that its database has."""
     folders = MemberFolders(data.member, data.wal)
-    with suppress(WalLockedError), data.locked():
-        log = folders.read_log()
-        with CommittedReader(str(data.require_database()), INITIAL_MAP_BYTES, None) as view:
-            view.copy_to(str(copy))
-        return log.metadata, _entries_after(_position_of(copy), log)
+    with suppress(WalLockedError), stopped_member(data, copy.parent) as member:
+        if not is_rescue:
+            check_is_current(data, member.log)
+        entries = member.unapplied
+        member.save(copy)
+        return member.log.metadata, entries
     try:
         log = folders.read_log()
         _copy_beside_member(str(data.database), copy)
@@ -156,7 +166,7 @@ def _copy_beside_member(path: str, copy: Path) -> None:
 
 
 def _make_new_cluster(
-    store: Store, old: Metadata, entries: Sequence[Entry], urls: Sequence[str], bump: int
+    store: Store, old: Metadata, entries: Sequence[Entry], urls: Sequence[str], bump: int | None
 ) -> Metadata:
     """Apply the rest of the log, and replace the members by a new one. Returns the new IDs."""
     replica = Replica(
@@ -174,7 +184,7 @@ def _make_new_cluster(
             "the member was removed: back up another one, or add --peer-urls if it has the last copy of the"
             " data (procedure rescue-last-copy)"
         )
-    bump_revision(store, bump)
+    skip_revisions(store, bump)
     v2 = cluster.mirror = V2Members(V2Store(store, time.time_ns))  # with the new index
     for member_id in list(cluster.members):
         cluster.remove(member_id)

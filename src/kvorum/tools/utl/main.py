@@ -21,7 +21,7 @@ from kvorum.base.presence import exists, is_dir
 from kvorum.base.urls import parse_urls
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
 from kvorum.member.migrate.member_folders import TakeoverError
-from kvorum.member.migrate.new_cluster import BUMP, BumpError
+from kvorum.member.migrate.new_cluster import BumpError
 from kvorum.runtime.system.platforms import AddressSpaceError, require_64_bits
 from kvorum.storage import layout
 from kvorum.storage.damage import DamageError
@@ -57,10 +57,6 @@ _TROUBLE: Final = (
     WalError,
     DamageError,
 )
-_LATER_ENTRIES: Final = (
-    "the output may lack the last writes, which are only in the log: start the member and stop it with"
-    " SIGTERM first"
-)
 _LATEST: Final = "latest"
 _COMPACTED: Final = "mvcc: required revision has been compacted"
 _FUTURE: Final = "mvcc: required revision is a future revision"
@@ -70,6 +66,8 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int 
     """Run a command with its words and flags. Its errors get the texts of etcdutl where it has them."""
     if params["write_out"] not in ("fields", "json", "protobuf", "simple", "table"):
         raise CtlError(EXIT_BAD_FEATURE, "unsupported output format")
+    if "archive_identity" in params:
+        params["archive_identity"] = ["/dev/stdin" if f == "-" else f for f in params["archive_identity"]]
     level = WARN if command.run is _repair else INFO  # the notes would be about its temporary files
     restore = capture_standard_logging(Logger([FdOutput(2)], level=level, format=CONSOLE))
     try:
@@ -177,11 +175,7 @@ def _status(words: Words, params: Params) -> None:
     """Print revision, keys, size, hash and log indexes of a member."""
     from kvorum.tools.utl.status import read_status
 
-    data = _data_dir(_path(words), params)
-    with data.locked():
-        status = read_status(data)
-    if status.wal_last_index > status.consistent_index:
-        print(_LATER_ENTRIES, file=sys.stderr)
+    status = read_status(_data_dir(_path(words), params))
     shown = asdict(status)
     names = [name.replace("_", " ") for name in shown]
     if params["write_out"] == "simple":
@@ -198,7 +192,7 @@ def _verify(words: Words, params: Params) -> int:
 
     data = _data_dir(_path(words), params)
     as_json = _only(params, "simple", "json")
-    with data.locked(), ProgressLine("Verifying", form="{} records".format) as progress:
+    with data.stopped(), ProgressLine("Verifying", form="{} records".format) as progress:
         result = verify_data_dir(data, progress.add)
     if exists(mark := data.member / layout.RETIRED_FILE):
         note = f"{mark} says why the member has given up these files; even intact ones may be out of date"
@@ -249,6 +243,7 @@ def _dump_wal_options() -> list[Flag]:
 def _dump_wal(words: Words, params: Params) -> None:
     """Print the log."""
     from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
+    from kvorum.tools.utl.stopped_member import check_log_alone
 
     types = frozenset(filter(None, params["entry_type"].split(",")))
     unknown = sorted(types - frozenset(ENTRY_TYPES))
@@ -256,9 +251,10 @@ def _dump_wal(words: Words, params: Params) -> None:
         problem = f"unknown entry type {unknown[0]}; valid types are {', '.join(ENTRY_TYPES)}"
         raise CtlError(EXIT_BAD_ARGUMENTS, problem)
     data = _data_dir(_path(words), params)
-    with data.locked():
+    with data.stopped():
         chosen = Filter(params["start_index"], types, params["records"], params["full"])
         dump_wal(data.wal, chosen)
+        check_log_alone(data)  # afterwards, because the rest of a damaged log is worth seeing
 
 
 def _dump_keys_options() -> list[Flag]:
@@ -275,19 +271,14 @@ def _dump_keys_options() -> list[Flag]:
 def _dump_keys(words: Words, params: Params) -> None:
     """Print the keys."""
     from kvorum.tools.utl.dump_keys import Selection, dump_history, dump_keys
+    from kvorum.tools.utl.stopped_member import stopped_member
 
     as_json = _only(params, "simple") if params["history"] else _only(params, "simple", "json")
     prefix = os.fsencode(params["prefix"])
     chosen = Selection(prefix, params["rev"], params["limit"], params["keys_only"], as_json)
-    data = _data_dir(_path(words), params)
-    with data.locked(), data.store() as store:
-        (dump_history if params["history"] else dump_keys)(store, chosen)
-        _warn_of_later_entries(data, store.applied.index)
-
-
-def _warn_of_later_entries(data: DataDir, index: int) -> None:
-    if data.may_have_entries_after(index):
-        print(_LATER_ENTRIES, file=sys.stderr)
+    with stopped_member(_data_dir(_path(words), params)) as member:
+        member.apply_up_to(chosen.revision)
+        (dump_history if params["history"] else dump_keys)(member.store, chosen)
 
 
 def _hash_options() -> list[Flag]:
@@ -297,15 +288,19 @@ def _hash_options() -> list[Flag]:
 def _hashkv(words: Words, params: Params) -> None:
     """Print the hash of the keys in a member's directory or in a backup."""
     from kvorum.tools.utl.maintenance import hash_file
+    from kvorum.tools.utl.stopped_member import stopped_member
 
     path = _path(words)
-    if is_dir(path):
-        data = _data_dir(path, params)
-        with data.locked(), data.store() as store:
-            result = store.hash_kv(params["rev"])
-            _warn_of_later_entries(data, store.applied.index)
+    data = _data_dir(path, params)
+    if own := DataDir.around(path):
+        data = replace(data, root=own.root, moved=own.moved)
+    if not is_piped(words[0]) and (is_dir(path) or (own and is_dir(data.wal))):
+        with stopped_member(data) as member:
+            member.apply_up_to(params["rev"])
+            result = member.store.hash_kv(params["rev"])
     else:
-        result = hash_file(_existing(path), params["rev"])
+        with backup_file(words[0]) as source:
+            result = hash_file(_existing(source), params["rev"])
     numbers = (result.hash, result.hash_revision, result.compact_revision)
     values = dict(zip(("hash", "hashRevision", "compactRevision"), numbers, strict=True))
     if params["write_out"] == "json":  # scripts also use the names of ``endpoint hashkv``
@@ -330,7 +325,7 @@ def _of_data_dir(help_text: str) -> Flag:
 
 
 def _defrag_options() -> list[Flag]:
-    return [_of_data_dir("the directory of a stopped member (required)")]
+    return [_of_data_dir("the directory of a stopped member (required)"), *_directory_options()]
 
 
 def _defrag(words: Words, params: Params) -> None:
@@ -384,7 +379,7 @@ def _convert(words: Words, params: Params) -> None:
     if params["to_etcd"]:
         _convert_to_etcd(_data_dir(source, params), None if in_place else out, params)
         return
-    done = convert_directory(source, params["wal_dir"], out, params["out_wal_dir"])
+    done = convert_directory(_data_dir(source, params), out, params["out_wal_dir"])
     for bucket in done.left_out:
         print(f"skipped the unknown bucket {bucket}", file=sys.stderr)
     print(
@@ -408,11 +403,12 @@ def _convert_to_etcd(data: DataDir, out: Path | None, params: Params) -> None:
 
 
 def _bump_option() -> Flag:
-    return Flag("bump-revision", UINT, "", f"skip so many revisions; 0 reuses them, as etcd does  [{BUMP}]")
+    text = "skip exactly so many revisions; 0 reuses them, as etcd does  [all that may have been used]"
+    return Flag("bump-revision", UINT, "", text)
 
 
-def _bump(params: Params) -> int:
-    return BUMP if params["bump_revision"] == "" else int(params["bump_revision"])
+def _bump(params: Params) -> int | None:
+    return None if params["bump_revision"] == "" else int(params["bump_revision"])
 
 
 def _backup_options() -> list[Flag]:
@@ -492,7 +488,7 @@ def _restore(words: Words, params: Params) -> None:
 
 def _restored_dir(params: Params) -> Path:
     """Check the flags of a restoration, and return its directory."""
-    if _bump(params) and not params["mark_compacted"]:
+    if _bump(params) != 0 and not params["mark_compacted"]:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--mark-compacted=false requires --bump-revision=0")
     return Path(params["data_dir"] or f"{params['name']}.etcd")
 
@@ -597,12 +593,12 @@ def _archive_restore(words: Words, params: Params) -> None:
             print(moment.for_other_hosts, file=sys.stderr)
 
 
-def _used_revisions(url: str, bump: int) -> list[tuple[int | None, int]]:
+def _used_revisions(url: str, bump: int | None) -> list[tuple[int | None, int]]:
     """Return the last revision of each cluster in an archive, unless the user wants no bump."""
     from kvorum.archive.names import cluster_of
     from kvorum.tools.utl import archive
 
-    timelines = archive.open_timelines(url) if bump else []
+    timelines = [] if bump == 0 else archive.open_timelines(url)
     return [(cluster_of(each.files.name), each.end.revision) for each in timelines if each.end]
 
 
@@ -638,7 +634,7 @@ TOOL: Final = Tool(
         _C("dump wal", "DIRECTORY", "Print the write-ahead log of a Kvorum or etcd member.", _dump_wal,
            _dump_wal_options),
         _C("dump keys", "DIRECTORY", "Print the keys and values.", _dump_keys, _dump_keys_options),
-        _C("hashkv", "DIRECTORY|BACKUP", "Print the hash of the keys, as endpoint hashkv does.", _hashkv,
+        _C("hashkv", "DIRECTORY|BACKUP|-", "Print the hash of the keys, as endpoint hashkv does.", _hashkv,
            _hash_options),
         _C("defrag", "", "Free the disk space of deleted data.", _defrag, _defrag_options),
         _C("migrate", "", "Needed only for etcd's files; see convert.", _migrate, _migrate_options),

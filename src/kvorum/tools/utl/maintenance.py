@@ -9,13 +9,17 @@ from pathlib import Path
 from typing import Final
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.base.presence import is_file, matching
 from kvorum.member.migrate.import_etcd_member import is_etcd_member
 from kvorum.member.migrate.member_folders import MemberFolders
 from kvorum.runtime.system.file_sync import sync_path
+from kvorum.server.checks.log_note import place_of, read_note, update_note
+from kvorum.storage import layout
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.maintenance.hash import HashKvResult
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.mvcc.sync_record import has_record
 from kvorum.storage.ownership import hand_over
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.import_bbolt import import_database
@@ -24,6 +28,7 @@ from kvorum.storage.snapshot.schema import SchemaError
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.utl.backup import BackupError, as_bbolt
 from kvorum.tools.utl.datadir import DataDir
+from kvorum.tools.utl.stopped_member import checked_log
 
 _OLDEST_MINOR: Final = 5
 
@@ -59,14 +64,24 @@ def defragment(data: DataDir) -> tuple[int, int]:
         WalLockedError: The member is running.
         BackendError, OSError: The disk failed or is full. The database is unchanged.
     """
+    own = layout.database_file(data.snap)
+    has_crashed = is_file(own) and has_record(str(own))
     with data.locked():
         path = str(data.require_database())
+        note = read_note(path)
+        has_log = note.place in ("", place_of(data.wal, data.member)) and matching(data.wal, "*.wal")
+        if has_log or data.wal_dir:  # a separate log need not be named, because it stays as it is
+            with data.store() as store:
+                checked_log(data, store)
         before = os.stat(path)
         # The member can remove a file that root leaves in its folder, but not a folder with contents.
         copy = data.snap / f"{TEMPORARY_PREFIX}-defragmented-{secrets.token_hex(8)}"
         try:
             with CommittedReader(path, INITIAL_MAP_BYTES, None) as view:
                 view.copy_to(str(copy))
+            # ``with_its_log`` would take the end of an earlier run for the sign of a clean stop.
+            update_note(str(copy), place=note.place, end=None if has_crashed else note.end)
+            sync_path(copy)
             hand_over(copy, before)
             copy.rename(path)
         finally:
@@ -93,5 +108,5 @@ def check_migration(data: DataDir, version: str) -> str:
     if is_etcd_member(MemberFolders.of(data.root, data.wal_dir)):
         problem = f"{data.root} is a data directory of etcd: use etcd's own etcdutl migrate"
         raise CtlError(EXIT_ERROR, problem)
-    with data.locked():
+    with data.stopped():
         return "nothing to migrate: the files of Kvorum are the same for every release"

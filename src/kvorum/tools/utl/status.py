@@ -2,10 +2,10 @@
 
 from dataclasses import dataclass
 
-from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.segments import list_segments
-from kvorum.tools.utl.datadir import DataDir, LogScan
+from kvorum.tools.utl.datadir import DataDir
+from kvorum.tools.utl.stopped_member import stopped_member
 
 
 @dataclass(frozen=True)
@@ -33,19 +33,18 @@ class MemberStatus:
 
 
 def read_status(data: DataDir) -> MemberStatus:
-    """Read database and log.
+    """Read database and log. The keys are those after the log's last entry.
 
     Raises:
         DataDirError, BackendError, WalError, OSError: They cannot be read.
     """
-    with data.store() as store:
-        size, size_in_use = store.backend.size, store.backend.size_in_use
+    with stopped_member(data) as member:
+        store, log, metadata = member.store, member.log, member.log.metadata
+        size, size_in_use, applied = store.backend.size, store.backend.size_in_use, store.applied.index
+        member.apply_all()
         revision, keys, digest = store.revision, len(store.index), store.hash_kv()
-        applied, compacted = store.applied.index, store.compact_revision
-    scan = LogScan(data.wal)
-    reader = scan.reader
-    metadata = Metadata.FromString(reader.metadata or b"")
-    segments = list_segments(OsDisk(), str(data.wal))
+        compacted, last_index = store.compact_revision, log.last_index
+        segments = list_segments(OsDisk(), str(data.wal))
     return MemberStatus(
         member_id=f"{metadata.NodeID:x}",
         cluster_id=f"{metadata.ClusterID:x}",
@@ -56,10 +55,10 @@ def read_status(data: DataDir) -> MemberStatus:
         size=size,
         size_in_use=size_in_use,
         consistent_index=applied,
-        raft_term=reader.state.term,
-        raft_commit=reader.state.commit,
+        raft_term=log.state.term,
+        raft_commit=log.state.commit,
         wal_first_index=segments[0].index,
-        wal_last_index=scan.last_index,
+        wal_last_index=last_index,
         wal_segments=len(segments),
         snapshot=(data.snap_names() or [""])[-1],
     )

@@ -6,27 +6,27 @@ as a member does when it starts (``server/checks/log_check.py``).
 """
 
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Final
 
-from kvorum.base.limits import WAL_SEGMENT_BYTES
 from kvorum.base.presence import is_file
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import SnapshotMetadata
 from kvorum.server.checks.log_check import find_mismatch
-from kvorum.server.checks.log_note import read_note
 from kvorum.server.checks.table_check import check_tables
 from kvorum.storage.damage import REMEDY
-from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
+from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError
 from kvorum.storage.mvcc.maintenance.check import Report, check_database
+from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.snap_file import SnapFileError, read_snap_file, snap_name
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.wal.errors import CorruptWalError, WalError
-from kvorum.storage.wal.expected import Expected
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.recovery import verify
 from kvorum.storage.wal.wal import Wal
 from kvorum.tools.utl.datadir import DataDir, LogScan
+from kvorum.tools.utl.stopped_member import checked_folders
 
 SNAP_REMEDY: Final = (
     "move the file away: the member starts from an older one if the log still reaches back to it"
@@ -60,12 +60,13 @@ class VerifyResult:
 def verify_data_dir(data: DataDir, on_record: Callable[[], None] = lambda: None) -> VerifyResult:
     """Check all files. Raises DataDirError if there is no database, and PermissionError."""
     findings: list[Finding] = []
-    report = _database(data, findings, on_record)
-    scan = _log(data, findings)
-    names = data.snap_names()
-    findings += _snapshots(data, names)
-    if report is not None and scan is not None and not findings:
-        findings += _together(data, scan)
+    with ExitStack() as stack:
+        report, store = _database(data, findings, on_record, stack)
+        scan = _log(data, findings)
+        names = data.snap_names()
+        findings += _snapshots(data, names)
+        if store is not None and scan is not None and not findings:
+            findings += _together(data, scan, store)
     return VerifyResult(
         records=report.records if report else 0,
         keys=report.keys if report else 0,
@@ -77,24 +78,28 @@ def verify_data_dir(data: DataDir, on_record: Callable[[], None] = lambda: None)
     )
 
 
-def _database(data: DataDir, findings: list[Finding], on_record: Callable[[], None]) -> Report | None:
+def _database(
+    data: DataDir, findings: list[Finding], on_record: Callable[[], None], stack: ExitStack
+) -> tuple[Report | None, Store | None]:
     file = str(data.database)
-    report = None
+    report = store = None
     try:
         if is_file(data.database):
             data.database.open("rb").close()  # LMDB's error would not tell a missing permission from damage
             report = check_database(file, on_record)
             findings += [Finding(file, problem, REMEDY) for problem in report.problems]
         if not findings:
-            with data.store() as store:
-                store.check_invariants()
-                check_tables(store)
-                V2Store(store, lambda: 0).check_invariants()
+            store = stack.enter_context(data.copy_of_store())
+            store.check_invariants()
+            check_tables(store)
+            V2Store(store, lambda: 0).check_invariants()
+    except NewerFormatError:
+        raise
     except DamagedDatabaseError as error:
         findings.append(Finding(file, f"the database is damaged: {error.fault}", REMEDY))
     except (BackendError, AssertionError) as error:
         findings.append(Finding(file, str(error), REMEDY))
-    return report
+    return report, store
 
 
 def _log(data: DataDir, findings: list[Finding]) -> LogScan | None:
@@ -138,7 +143,7 @@ def _snapshots(data: DataDir, names: list[str]) -> Iterator[Finding]:
             yield Finding(path, "its content is another snapshot than its name says", SNAP_REMEDY)
 
 
-def _together(data: DataDir, scan: LogScan) -> Iterator[Finding]:
+def _together(data: DataDir, scan: LogScan, store: Store) -> Iterator[Finding]:
     start = SnapshotMetadata()
     if newest := scan.snapshot_index:
         path = max(data.snap.glob(f"*-{newest:016x}.snap"), default=None)
@@ -149,15 +154,12 @@ def _together(data: DataDir, scan: LogScan) -> Iterator[Finding]:
         start = read_snap_file(str(path)).metadata
     try:
         wal = Wal.open_for_read(str(data.wal), WalSnapshot(start.index, start.term))
-        note = read_note(str(data.database))
-        expected = Expected(WAL_SEGMENT_BYTES, note.end, is_preallocated=bool(note.place))
-        metadata, _, entries = wal.read_all(expected)
+        metadata, _, entries = wal.read_all(checked_folders(data).expected)
     except CorruptWalError as error:
         yield _in_segment(error)
         return
     except WalError as error:
         yield Finding(str(data.wal), _problem(error), TOGETHER_REMEDY)
         return
-    with data.store() as store:
-        if mismatch := find_mismatch(store, Metadata.FromString(metadata).NodeID, start, entries):
-            yield Finding(str(data.database), mismatch, TOGETHER_REMEDY)
+    if mismatch := find_mismatch(store, Metadata.FromString(metadata).NodeID, start, entries):
+        yield Finding(str(data.database), mismatch, TOGETHER_REMEDY)

@@ -187,8 +187,9 @@ class Trial:
     def _restore(self, advice: str) -> None:
         assert "Procedure restore-backup" in advice, advice
         assert not re.search("invalid record|fails its check", advice), advice
-        named = re.search("`kvorumutl snapshot restore (--skip-hash-check .+?)`", advice)
-        source = named[1].split() if named else [self._sample.backup]
+        source = [self._sample.backup]
+        if named := re.search("copy (.+?) out of the directory, .* --skip-hash-check`", advice):
+            source = ["--skip-hash-check", shutil.copy(named[1], self._folder / "database")]
         status, _, errors = utl("snapshot", "restore", *source, "--data-dir", self._root)
         assert not status, errors
         with closing(Session(self.member.start())) as session:

@@ -20,6 +20,7 @@ from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import promoting
 from kvorum.member.migrate.force_new_cluster import configuration_after
 from kvorum.member.migrate.member_folders import MemberFolders, creating
+from kvorum.member.migrate.new_cluster import skip_revisions
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft import confchange
 from kvorum.raft.codec import decode_conf_state, encode_conf_state
@@ -45,7 +46,7 @@ from kvorum.tools.utl.datadir import DataDir, DataDirError
 from kvorum.tools.utl.repair import losses, remains
 from kvorum.tools.utl.repair.archived import find_own_timeline
 from kvorum.tools.utl.repair.database import opened, remove_database
-from kvorum.tools.utl.repair.files import copy_readable, stopped
+from kvorum.tools.utl.repair.files import copy_readable
 from kvorum.tools.utl.repair.log import SalvagedLog
 from kvorum.tools.utl.repair.losses import Loss
 from kvorum.tools.utl.repair.rebuild import Base, Rebuilder
@@ -65,7 +66,7 @@ class Options:
     archive_url: str
     archive_identity: list[str]
     force_new_cluster: bool
-    bump_revision: int
+    bump_revision: int | None
 
 
 @dataclass
@@ -119,7 +120,7 @@ class Repair:
         self._check_paths()
         with (
             suppress(_UndamagedError),
-            stopped(self._data),
+            self._data.stopped(),
             new_directory(options.out, options.out_wal_dir) as target,
             creating(target) as folders,
         ):
@@ -148,8 +149,8 @@ class Repair:
         copy = self._verify_copy(source, work)
         if copy is not None:
             self._remedy += (
-                f" Without a backup, `kvorumutl snapshot restore --skip-hash-check {source}` saves the"
-                " data of the database, which may lack the last writes"
+                f" Without a backup, copy {source} out of the directory, and restore the copy with `kvorumutl"
+                " snapshot restore --skip-hash-check`; it may lack the last writes"
             )
         if not segments and (note.place != place_of(data.wal, data.member) or not note.end.metadata):
             raise DataDirError(
@@ -272,6 +273,8 @@ class Repair:
             if doubts.losses:
                 known = rebuilder.highest_revision(self._data.member / layout.REVISION_TIMES_FILE)
                 remains.finish(replay.replica, doubts, known, self._options.bump_revision)
+            elif report.removed_members:  # they may have acknowledged later revisions
+                skip_revisions(store, self._options.bump_revision)
             report.losses, report.last_index = losses.in_order(doubts.losses), store.applied.index
             # The member's archiver continues only from an entry that its log has. So the log keeps its end.
             first = max(1, log.newest_marker.index, *(entry.index for entry in log.changes[-1:]))

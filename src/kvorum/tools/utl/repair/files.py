@@ -1,60 +1,15 @@
-"""Locks and reads a damaged directory without changing it. It may be on a read-only mount."""
+"""Reads the files of a damaged directory, whose disk may have bad sectors."""
 
-import errno
 import os
-import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from kvorum.base.presence import exists, is_dir
 from kvorum.storage.damage import is_bad_sector
 from kvorum.storage.wal.content import SegmentContent
-from kvorum.storage.wal.disk import lock_like_etcd
-from kvorum.storage.wal.errors import WalLockedError
-from kvorum.storage.wal.segments import LOCK_NAME
-from kvorum.tools.utl.datadir import DataDir, DataDirError
 
 _CHUNK_BYTES: Final = 1 << 20
 _BLOCK_BYTES: Final = 4096
-_LOCK_RETRY_SECONDS: Final = 0.02
-
-
-@contextmanager
-def stopped(data: DataDir) -> Iterator[None]:
-    """Keep a member from starting. ``DataDir.locked`` would write the lock file, and roll the database back.
-
-    Raises:
-        DataDirError: The folder is not a data directory.
-        WalLockedError: A member is running on it.
-    """
-    if not is_dir(data.member):
-        raise DataDirError(f"{data.root} is not a data directory: {data.member} does not exist")
-    path = data.member / LOCK_NAME
-    if not exists(path):  # a running member has the file
-        yield
-        return
-    with path.open("rb") as file:
-        end = time.monotonic() + data.wait_seconds
-        while not _try_lock(file.fileno()):
-            if time.monotonic() >= end:
-                raise WalLockedError(
-                    f"cannot lock data directory {data.member}: it is held by another process; stop the"
-                    " member first"
-                )
-            time.sleep(_LOCK_RETRY_SECONDS)
-        yield
-
-
-def _try_lock(handle: int) -> bool:
-    try:
-        lock_like_etcd(handle, exclusive=False)
-    except OSError as error:
-        if error.errno in (errno.EAGAIN, errno.EACCES):
-            return False
-        raise
-    return True
 
 
 def chunks_of(path: Path, unreadable: list[int], first: int = 0, limit: int | None = None) -> Iterator[bytes]:
