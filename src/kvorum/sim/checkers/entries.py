@@ -11,6 +11,7 @@ from google.protobuf.message import DecodeError
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.wire import fields
 from kvorum.raft.types import Entry
+from kvorum.server.requests import is_forced_skip
 from kvorum.sim.trace import ViolationError
 
 
@@ -21,6 +22,8 @@ def request_of(entry: Entry) -> InternalRaftRequest:
     except (DecodeError, UnicodeDecodeError):
         request = InternalRaftRequest()
         _read_fields(request, entry.data)
+        return request
+    if is_forced_skip(entry):  # members of etcd get a snapshot in its place
         return request
     size = request.ByteSize()
     request.DiscardUnknownFields()
