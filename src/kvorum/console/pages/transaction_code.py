@@ -126,7 +126,7 @@ def _etcdctl_comparison(one: DraftComparison) -> str:
 
 def _etcdctl_step(step: DraftStep) -> str:
     words = _present(
-        (step.is_prefix, "--prefix"),
+        (step.is_prefix, "--prefix" if step.key else "--from-key"),
         (step.limit, f"--limit={step.limit}"),
         (step.lease, f"--lease={step.lease:x}"),
         (step.keeps_lease, "--ignore-lease"),
