@@ -9,22 +9,25 @@ from urllib.parse import quote, urlencode
 from tests.support.process import Member
 
 
-def _send(member: Member, method: str, path: str, body: str, kind: str, timeout_seconds: float = 60) -> Any:
+def _send(
+    member: Member, method: str, path: str, body: str, kind: str, timeout_seconds: float = 60, token: str = ""
+) -> Any:
     with closing(HTTPConnection(member.endpoint, timeout=timeout_seconds)) as connection:
-        connection.request(method, quote(path), body, {"Content-Type": f"application/{kind}"})
+        headers = {"Content-Type": f"application/{kind}"} | ({"Authorization": token} if token else {})
+        connection.request(method, quote(path), body, headers)
         response = connection.getresponse()
         assert response.status in (200, 201) or (method, response.status) == ("GET", 404), response.read()
         return json.loads(response.read() or "{}")
 
 
-def v2_set(member: Member, key: str, **fields: object) -> None:
+def v2_set(member: Member, key: str, token: str = "", **fields: object) -> None:
     """Write a key."""
-    _send(member, "PUT", f"/v2/keys{key}", urlencode(fields), "x-www-form-urlencoded")
+    _send(member, "PUT", f"/v2/keys{key}", urlencode(fields), "x-www-form-urlencoded", token=token)
 
 
-def v2_get(member: Member, key: str, timeout_seconds: float = 60) -> Any:
+def v2_get(member: Member, key: str, timeout_seconds: float = 60, token: str = "") -> Any:
     """Return the node of a key, or None."""
-    return _send(member, "GET", f"/v2/keys{key}", "", "json", timeout_seconds).get("node")
+    return _send(member, "GET", f"/v2/keys{key}", "", "json", timeout_seconds, token).get("node")
 
 
 def enable_v2_users(member: Member, guest: list[str] | None = None) -> None:

@@ -40,6 +40,7 @@ class Session:
         self.member = member
         self._client = Client(member.endpoint, 60, wait_for_ready=False)
         self._metadata = []
+        self.token = ""
 
     def close(self) -> None:
         self._client.close()
@@ -73,7 +74,8 @@ class Session:
         return self.call(f"Auth/{method}", f"Auth{method}", **fields)
 
     def log_in(self, password: str = PASSWORD) -> None:
-        self._metadata = [("token", self.call("Auth/Authenticate", name="root", password=password).token)]
+        self.token = self.call("Auth/Authenticate", name="root", password=password).token
+        self._metadata = [("token", self.token)]
 
     def put(self, key: bytes, value: bytes, **fields) -> int:
         return self.call("KV/Put", key=key, value=value, **fields).header.revision
@@ -109,7 +111,7 @@ class Session:
 
     def v2(self) -> dict:
         try:
-            folder = v2_get(self.member, "/v2", self._client.timeout_seconds) or {}
+            folder = v2_get(self.member, "/v2", self._client.timeout_seconds, self.token) or {}
             return {node["key"]: node for node in folder.get("nodes", ())}
         except (AssertionError, OSError, HTTPException) as error:
             raise RefusedError(str(error)) from None
@@ -185,7 +187,7 @@ def _write(session: Session, dice: random.Random, phase: int) -> int:
         elif kind < 0.8:
             session.call("KV/Txn", success=[op_put(key, dice.randbytes(90)) for key in keys])
         else:
-            v2_set(session.member, f"/v2/{dice.randrange(50)}", value=dice.randbytes(60).hex())
+            v2_set(session.member, f"/v2/{dice.randrange(50)}", session.token, value=dice.randbytes(60).hex())
     revision = session.put(b"key/leased%d" % phase, b"", lease=phase + 1)
     session.commit()
     return revision
