@@ -241,8 +241,5 @@ def test_a_cluster_grows_from_one_member_and_restarts_with_its_first_flags(tmp_p
         second.start()
         third = cluster.join(process.kvorum(), learner=True)
         cluster.promote(cluster.id_of(third))
-        cluster.kill_all()
-        for member in (first, third):
-            member.start(wait=False)
-        third.wait_ready()
+        cluster.restart_all()
         assert cluster.fresh_client(third, 30).get(b"a") == b"1"

@@ -35,7 +35,7 @@ def read(tmp_path, monkeypatch):
         ({"ETCD_TRUST_CA_FILE": "ca", "flags": SECURE}, "trusted-ca-file"),
         ({"ETCD_CLIENT_CRLFILE": "list", "flags": f"{SECURE} --trusted-ca-file=ca"}, "client-crl-file"),
         ({"ETCD_PEER_CERT_ALLOWED_CNS": "a", "flags": SECURE}, "peer-cert-allowed-cn"),
-        ({"ETCD_ARCHIVE_RECIPIENTS": "age1", "ETCD_ARCHIVE_URL": "file:///a"}, "archive-recipient"),
+        ({"ETCD_ARCHIVE_RECIPIENTS": "age1", "ETCD_ARCHIVE_URL": "s3://a"}, "archive-recipient"),
         ({"ETCD_CA_FILE": "ca", "ETCD_CERT_FILE": "a", "flags": SECURE}, "trusted-ca-file"),
         ({"ETCD_DATADIR": "/data"}, "data-dir"),
         ({"ETCD_CONFIGFILE": __file__}, "config-file"),
