@@ -28,15 +28,13 @@ from kvorum.config.flags import (
 LOG_ROTATION_DEFAULT: Final = (
     '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
 )
-_V2_HELP: Final = (
-    "Serve the v2 API. If only v3 has authentication enabled, v2 requires v3's root user, unless this flag "
-    "is given explicitly."
-)
+_V2_HELP: Final = "Serve the v2 API. If only v3 has authentication enabled, v2 requires v3's root user."
 _CORS_HELP: Final = (
     "Origins allowed for browsers (CORS), with ports. Pages of other sites need an explicit value, even `*`."
 )
 _HOSTS_HELP: Final = (
-    "Host names allowed in requests without TLS. For browsers, only an explicit `*` allows all names."
+    "Host names allowed in requests without TLS, besides IP addresses. "
+    "For browsers, only an explicit `*` allows all names."
 )
 
 

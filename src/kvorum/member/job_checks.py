@@ -34,10 +34,6 @@ _RETRY_PERIODS: Final = 5
 _DISK_SECONDS: Final = 5.0
 _SPOOL_SECONDS: Final = 0.1
 """How often a spool that is in use looks at the disk, which writes can fill within a second."""
-_V2_IS_OPEN: Final = (
-    "the v2 API accepts requests without credentials, also after 'auth enable', because --enable-v2 or"
-    " ETCD_ENABLE_V2 is set; remove that setting, or enable the authentication of the v2 API"
-)
 
 
 @final
@@ -51,21 +47,19 @@ class JobChecks:
         security: Security,
         tokens: Tokens,
         audit: AuditFile | None,
-        ignores_v3_auth: Callable[[], bool] | None,
         *,
+        serves_v2: bool,
         folders: Sequence[Path],
         clock_drifts: Callable[[], dict[int, float]],
     ) -> None:
-        """``ignores_v3_auth`` is that of the v2 API, or None if the member does not serve it."""
         self._node: Final = node
         self._log: Final = log
         self._tokens: Final = tokens
         self._audit: Final = audit
-        self._ignores_v3_auth: Final = ignores_v3_auth
+        self._serves_v2: Final = serves_v2
         self._clock_drifts: Final = clock_drifts
         self._full_disks: list[str] = []
         self._spool_failure = ""
-        self._was_exposed: bool | None = None
         ports = [tls for tls in (security.clients, security.peers) if tls is not None]
         self._contexts: Final = [tls.context for tls in ports]
         if security.peers is not None:
@@ -74,7 +68,6 @@ class JobChecks:
         self._outputs: Final = [
             one for one in log.outputs if isinstance(one, FdOutput | FileOutput | RotatingFileOutput)
         ]
-        self._warn_of_open_v2()
         loop = asyncio.get_running_loop()
         jobs = self._run(), self._watch_disks(folders), self._shrink_spool()
         self._tasks: Final = [loop.create_task(job) for job in jobs]
@@ -95,7 +88,6 @@ class JobChecks:
                     if causes:
                         self._node.problems.update(kind, "; ".join(dict.fromkeys(filter(None, causes))))
                 sound = None if any(map(any, found.values())) else found
-            self._warn_of_open_v2()
 
     async def _watch_disks(self, folders: Sequence[Path]) -> None:
         """Measure in a thread and in a task of its own, so that a disk that hangs delays nothing else."""
@@ -140,16 +132,8 @@ class JobChecks:
             "tls-files": [source.failure for source in self._contexts],
             "revocation-list": [source.latest.problem for source in self._revoked],
             "jwt-keys": [self._tokens.failure],
-            "v2-tree": [] if self._ignores_v3_auth is None else [v2_cause],
+            "v2-tree": [v2_cause] if self._serves_v2 else [],
         }
-
-    def _warn_of_open_v2(self) -> None:
-        """Warn at the start, and whenever authentication begins to protect only the v3 API."""
-        ignores = self._ignores_v3_auth is not None and self._ignores_v3_auth()
-        is_exposed = ignores and self._node.auth.store.enabled
-        if (ignores and self._was_exposed is None) or (is_exposed and not self._was_exposed):
-            self._log.warn(_V2_IS_OPEN, v3_auth_enabled=is_exposed)
-        self._was_exposed = is_exposed
 
 
 def _lacks_of_space(folders: Sequence[Path]) -> list[str]:

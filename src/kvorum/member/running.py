@@ -272,14 +272,14 @@ class RunningMember:
     def _install_checkup(
         self, grpc: GrpcServer, gate: Gate, v2: V2Api | None, work: FailedWorkReporter
     ) -> None:
-        node, ignores_v3_auth = self.node, None if v2 is None else v2.access.ignores_v3_auth
+        node = self.node
         job_checks = JobChecks(
             node,
             self.log,
             self._starting.security,
             self._starting.tokens,
             self._starting.audit,
-            ignores_v3_auth,
+            serves_v2=v2 is not None,
             folders=(self.config.snap_path, self.config.wal_path),
             clock_drifts=self._transport.connections.clock_drifts,
         )
@@ -296,7 +296,6 @@ class RunningMember:
             archiver=self._archiver,
             audit=self._starting.audit,
             peers=self._transport.connections,
-            ignores_v3_auth=lambda: v2 is not None and v2.access.ignores_v3_auth(),
         ).register(grpc)
 
     def _intercept(self, gate: Gate) -> MemberInterceptors:
@@ -481,9 +480,9 @@ class RunningMember:
         return metrics
 
     def _install_v2(self, gate: Gate) -> V2Api:
-        node, config, explicit = self.node, self.config, self.config.is_given("enable-v2")
+        node, config = self.node, self.config
         peers = self._transport.connections.metrics
-        v2 = V2Api(node, self.log, config.name, peers, self._passwords, gate, is_explicit=explicit)
+        v2 = V2Api(node, self.log, config.name, peers, self._passwords, gate)
         v2.install(self._ports.http)
         return v2
 

@@ -404,10 +404,6 @@ class V2Access:
             guest.allows("/", write=write, recursive=True) for write in (False, True)
         )
 
-    def ignores_v3_auth(self) -> bool:
-        """Return False: no setting keeps this API open while the v3 API requires authentication."""
-        return False
-
     @property
     def refusal(self) -> str:
         """The text for a request without permission."""

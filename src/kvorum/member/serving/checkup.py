@@ -2,7 +2,7 @@
 
 import secrets
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum import __version__
@@ -59,7 +59,6 @@ class CheckupService:
         archiver: "Archiver | None",
         audit: AuditFile | None,
         peers: PeerTransport,
-        ignores_v3_auth: Callable[[], bool],
     ) -> None:
         self._config: Final = config
         self._node: Final = node

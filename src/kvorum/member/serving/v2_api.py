@@ -46,8 +46,6 @@ class V2Api:
         peers: PeerMetrics,
         passwords: PasswordHasher,
         gate: Gate,
-        *,
-        is_explicit: bool = False,
     ) -> None:
         v2, max_request_bytes = node.v2, node.options.max_request_bytes
         self._body_bytes: Final = max_request_bytes * V2_FORM_FACTOR + V2_FORM_OVERHEAD_BYTES

@@ -26,8 +26,8 @@ R = TypeVar("R", bound=Message)
 
 _ROOT: Final = "root"
 _V2_STAYS_OPEN: Final = (
-    "Warning: the v2 API still accepts requests without credentials, because the member runs with --enable-v2"
-    " or ETCD_ENABLE_V2. Remove that setting, or enable the authentication of the v2 API.\n"
+    "Warning: the v2 API still accepts requests without credentials, because its role guest may use all keys."
+    " Revoke that, or delete the role.\n"
 )
 _NOTHING_TO_COMPARE: Final = "password was given for no password user"
 _ROOT_IS_KEPT: Final = (
