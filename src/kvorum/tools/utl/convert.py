@@ -28,19 +28,19 @@ from kvorum.tools.utl.datadir import DataDir
 from kvorum.tools.utl.stopped_member import check_is_current, checked_folders, checked_log, stopped_member
 
 
-def convert_directory(data: DataDir, out: Path, out_wal_dir: str) -> Converted:
+def convert_directory(data_dir: Path, wal_dir: str, out: Path, out_wal_dir: str) -> Converted:
     """Convert an etcd member. If that fails, ``out`` is removed.
 
     Raises:
         TakeoverError: The source has no stopped etcd member, or the target exists.
         BackendError, WalError, OSError: A file is damaged, or the disk failed.
     """
-    data_dir, original = data.root, checked_folders(data)
+    original = checked_folders(DataDir(data_dir, wal_dir))
     if is_dir(layout.converted_folder(data_dir)):
         raise TakeoverError(f"Kvorum has taken over {data_dir}, and has newer data: copy the whole directory")
     if not is_etcd_member(original):
         raise TakeoverError(f"{data_dir} is not a data directory of etcd")
-    with data.stopped(), new_directory(out, out_wal_dir) as target:
+    with new_directory(out, out_wal_dir) as target:
         return convert(original, target)
 
 

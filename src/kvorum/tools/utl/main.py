@@ -379,7 +379,7 @@ def _convert(words: Words, params: Params) -> None:
     if params["to_etcd"]:
         _convert_to_etcd(_data_dir(source, params), None if in_place else out, params)
         return
-    done = convert_directory(_data_dir(source, params), out, params["out_wal_dir"])
+    done = convert_directory(source, params["wal_dir"], out, params["out_wal_dir"])
     for bucket in done.left_out:
         print(f"skipped the unknown bucket {bucket}", file=sys.stderr)
     print(
