@@ -58,6 +58,7 @@ _EMPTY_RANGE: Final = _TAGS[numbers.RANGE] + b"\0"
 _AS_V2_PUT: Final = {
     numbers.CLUSTER_VERSION_SET: published.version_put,
     numbers.CLUSTER_MEMBER_ATTR_SET: published.attributes_put,
+    numbers.REVISION_SKIP: published.attributes_put,
 }
 
 
@@ -76,7 +77,7 @@ def encode(number: int, body: bytes, request_id: bytes, identity: bytes = b"") -
     if number < _HEADER:
         return b"".join((tag, size, body, _HEADER_TAG, header_size, _ID_TAG, request_id, identity))
     if number == numbers.REVISION_SKIP:
-        return encode(numbers.CLUSTER_MEMBER_ATTR_SET, body, request_id, identity) + tag + size + body
+        tag = _TAGS[numbers.CLUSTER_MEMBER_ATTR_SET] + size + body + tag
     request, header = tag + size + body, _HEADER_TAG + header_size + _ID_TAG + request_id + identity
     as_v2_put = _AS_V2_PUT.get(number)
     if as_v2_put is None:

@@ -45,7 +45,7 @@ def run_repair(data: DataDir, params: Mapping[str, Any], *, as_json: bool) -> No
     if bump is not None and not 0 < bump <= MAX_MAIN // 4:
         raise CtlError(EXIT_BAD_ARGUMENTS, f"--bump-revision must be from 1 to {MAX_MAIN // 4}")
     names = ("out_wal_dir", "archive_url", "archive_identity", "force_new_cluster")
-    options = Options(Path(params["out"]), *(params[name] for name in names), bump)
+    options = Options(Path(params["out"]), **{name: params[name] for name in names}, bump_revision=bump)
     asks = not params["yes"] and sys.stdin.isatty()
 
     def confirm(report: RepairOutcome) -> None:
