@@ -47,7 +47,7 @@ async def discover(discovery: SrvDiscovery, log: Logger) -> list[DiscoveredEndpo
     """Return the endpoints in the domain's SRV records, or none if no domain is set.
 
     Raises:
-        EndpointError: The DNS lookup failed.
+        EndpointError: The DNS lookup failed, or the CA file cannot be used.
     """
     if not discovery.domain:
         return []
@@ -82,7 +82,7 @@ async def _validated(
     try:
         tls = ClientTls.load(replace(TlsInfo(), trusted_ca_file=discovery.ca_file), log)
     except TlsError as error:
-        return [], [str(error)]
+        raise EndpointError(str(error)) from None
     for one in found:
         if not one.url.startswith("https://"):
             problems.append(f'"{one.url}" is insecure')

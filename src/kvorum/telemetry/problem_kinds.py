@@ -253,7 +253,7 @@ KINDS: Final = {
     ),
     "revocation-list": _urgent(
         "The certificate revocation list cannot be loaded",
-        "Correct the file. Until then, the port refuses connections.",
+        "Correct the file. Until then, the previous list stays in force.",
     ),
     "revocation-list-expiry": Kind(
         "The certificate revocation list is due for its next update",

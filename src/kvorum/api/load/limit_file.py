@@ -15,7 +15,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from kvorum.base.golang import quote
 from kvorum.config.settings import ConfigError
-from kvorum.runtime.system.regular_files import check_regular, read_file
+from kvorum.runtime.system.regular_files import read_file
 
 USER: Final = "user"
 CERTIFICATE: Final = "certificate"
@@ -53,7 +53,6 @@ Rules: TypeAlias = dict[tuple[str, str | Network], Limit]
 def read_rules(path: str) -> Rules:
     """Return the rules in a file. Raises ConfigError."""
     try:
-        check_regular(path)  # a pipe would be empty at the next reading
         return parse_rules(read_file(path))
     except OSError as error:
         raise ConfigError(f"--rate-limits: open {path}: {(error.strerror or str(error)).lower()}") from None
