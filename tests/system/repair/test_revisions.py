@@ -119,6 +119,22 @@ def test_the_last_release_does_not_serve_with_members_that_skip(kvorum, kvorumut
 
 
 @slow
+def test_a_restored_directory_reuses_no_revision_in_other_hands(kvorum, kvorumutl, tmp_path):
+    Etcdctl(kvorum.endpoint).run("snapshot", "save", str(tmp_path / "backup"))
+    seen = write(kvorum)
+    with not_started(tmp_path, release(LAST_RELEASE)) as (member,):
+        assert kvorumutl("snapshot", "restore", tmp_path / "backup", *flags_of(member)).status == 0
+        convert = ("convert", "--to-etcd", "--data-dir", member.data_dir)
+        for place in ((), ("--out", tmp_path / "out")):
+            assert "start Kvorum on it first" in kvorumutl(*convert, *place).stderr
+        write_after(member.start(), seen)
+        member.stop()
+        member.program = process.kvorum()
+        member.start().stop()
+        assert kvorumutl(*convert).status == 0
+
+
+@slow
 def test_a_copied_directory_skips_at_each_first_start(kvorum, kvorumutl, tmp_path):
     seen = write(kvorum)
     assert kvorumutl("backup", "--data-dir", kvorum.data_dir, "--backup-dir", tmp_path / "copy").status == 0

@@ -48,9 +48,9 @@ def skip_revisions(store: Store, bump: int | None = None) -> None:
     if bump is None:
         store.skip_revisions(revision_now(store.revision) - store.revision)
         _advance_v2_index(store, revision_now)
-    elif store.revision + bump > _MAX_BUMPED_REVISION:
-        raise BumpError(f"revision {store.revision} cannot grow by {bump}")
     elif bump:
+        if store.revision + bump > _MAX_BUMPED_REVISION:
+            raise BumpError(f"revision {store.revision} cannot grow by {bump}")
         store.skip_revisions(bump - (store.revision == 1))  # etcd's tool counts from 0 if there was no write
         _advance_v2_index(store, lambda index: index + bump)
 

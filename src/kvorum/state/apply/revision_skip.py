@@ -19,6 +19,8 @@ from kvorum.proto.revision_skip_pb2 import RevisionSkip
 
 BUMP: Final = 1_000_000_000
 """The revisions to skip if the clock is of no use. Replaying a log depends on this number."""
+UNSKIPPED_BELOW: Final = 10**12
+"""No clock has given a smaller revision, and each one exceeds it by more than ``BUMP``."""
 _EPOCH_MS: Final = 1_767_225_600_000
 """1 January 2026."""
 _REVISIONS_PER_MS: Final = 100

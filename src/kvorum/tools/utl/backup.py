@@ -35,7 +35,7 @@ from kvorum.member.start import skip_request
 from kvorum.member.start.initial_cluster import JoinError, initial_members
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.runtime.system.platforms import require_64_bits
-from kvorum.state.apply.revision_skip import BUMP
+from kvorum.state.apply.revision_skip import BUMP, UNSKIPPED_BELOW
 from kvorum.storage import layout
 from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.lmdb.library import lock_path
@@ -266,8 +266,13 @@ class Restore:
         store = Store.open(path, clock=time.monotonic, with_keys=False)
         try:
             last = store.revision
-            new_cluster.skip_revisions(store, self.bump_revision or 0)
-            first = new_cluster.revision_now(last) if self.bump_revision is None else store.revision
+            if self.bump_revision is None:
+                # This protects a first start of 0.4.0, but must not take a revision ahead of the clock.
+                new_cluster.skip_revisions(store, BUMP if last < UNSKIPPED_BELOW else 0)
+                first = new_cluster.revision_now(store.revision)
+            else:
+                new_cluster.skip_revisions(store, self.bump_revision)
+                first = store.revision
             self._check_unused(last, first, members)
             new_cluster.replace_members(store, members, warn)
         finally:

@@ -21,6 +21,7 @@ from kvorum.member.migrate.import_etcd_member import (
 from kvorum.member.migrate.member_folders import MemberFolders, MemberLog, TakeoverError, creating
 from kvorum.member.migrate.old_layout import check_unchanged
 from kvorum.member.migrate.old_members import has_v2_keys
+from kvorum.member.start import skip_request
 from kvorum.storage import layout
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.wal.disk import OsDisk
@@ -92,6 +93,11 @@ def convert_to_etcd(
 def _exported(data: DataDir, store: Store, log: MemberLog, discards_v2: bool) -> Exported:
     """Return the result of a conversion. Raises TakeoverError if it would lose v2 keys."""
     check_is_current(data, log)  # etcd would vote with these files
+    if skip_request.is_pending(data.member):
+        raise TakeoverError(
+            f"{data.root} has not served since its restore, and etcd would not skip the revisions that were"
+            " used since the backup: start Kvorum on it first, or restore it with --bump-revision"
+        )
     ids = log.metadata
     version = Cluster(ids.ClusterID, ids.NodeID, store).version
     # etcd 3.6 refuses to start with v2 keys, and earlier releases keep them.
