@@ -163,7 +163,8 @@ DEPLOYMENTS = {
     ),
     "a script's own variables, mutual TLS": Deployment(MUTUAL, OF_SCRIPTS, verified=BOTH),
     "a script's own variables, TLS of the server": Deployment(
-        urls("https") + PAIR + "peer-cert-file=own.pem peer-key-file=own-key.pem", OF_SCRIPTS
+        urls("https") + PAIR + "peer-cert-file=own.pem peer-key-file=own-key.pem",
+        OF_SCRIPTS.replace("CLIENT_CA_FILE", "CLIENT_CA"),  # that one asks for certificates of clients
     ),
     "a script's own variables, no TLS": Deployment(urls("http"), OF_SCRIPTS + "ETCD_CA_FILE=authority.pem"),
     "a unit's variables beside a configuration file": Deployment(

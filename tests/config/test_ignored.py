@@ -39,6 +39,8 @@ def read(tmp_path, monkeypatch):
         ({"ETCD_CA_FILE": "ca", "ETCD_CERT_FILE": "a", "flags": SECURE}, "trusted-ca-file"),
         ({"ETCD_DATADIR": "/data"}, "data-dir"),
         ({"ETCD_CONFIGFILE": __file__}, "config-file"),
+        ({"ETCD_CONFIGFILE": __file__, "flags": EXPOSED}, "config-file"),
+        ({"ETCD_CLIENT_CA_FILE": "ca", "ETCD_CERT_FILE": "a", "flags": SECURE}, "trusted-ca-file"),
         ({"file": "data_dir: /data"}, "data-dir"),
         ({"file": "name: a\nETCD_WAL_DIR: /wal"}, "wal-dir"),
         ({"file": f"{URLS}{CLIENTS}client-cert-auht: true"}, "client-cert-auth"),

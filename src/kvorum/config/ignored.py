@@ -37,6 +37,8 @@ def refuse_ignored(config: Config, ignored: Iterable[Ignored]) -> None:
     for source, name, value, reason in ignored:
         if not value or value in ("false", "*", ("*",)):  # it asks for nothing
             continue
+        if name == "ETCD_CONF_FILE" and config.is_given("listen-client-urls"):
+            continue  # Bitnami's scripts set the URLs themselves, and have another use for this file
         meant = _meant_setting(name)
         if meant and (harm := _harm_without(meant, str(value), config)):
             problem = f"{source} {reason}, so the member would start without --{_OLD_NAMES.get(meant, meant)}"
@@ -57,9 +59,8 @@ def _harm_without(name: str, value: str, config: Config) -> str:
         is_elsewhere = os.path.realpath(value) != os.path.realpath(config.data_dir)
         is_lost = is_elsewhere and config.is_new and not config.value("data-dir")
         return f"its data would go to {os.path.abspath(config.data_dir)}" if is_lost else ""
-    if name == "config-file":  # a script that sets the URLs itself has another use for its ETCD_CONF_FILE
-        is_unread = os.path.isfile(value) and not config.is_given("listen-client-urls")
-        return "it would run with the default settings" if is_unread else ""
+    if name == "config-file":
+        return "the settings in that file would not apply" if os.path.isfile(value) else ""
     return {
         "archive-url": "nothing would be backed up",
         "archive-recipient": "the archive would not be encrypted" if config.archive_url else "",
@@ -92,6 +93,8 @@ def _meant_setting(typed: str) -> str:
     section, _, name = typed.lower().replace("_", "-").rpartition(".")
     name = name.removeprefix("etcd-").strip("- ")
     known = {flag: flag for flag in FLAGS if flag == name or flag not in _OLD_NAMES}
+    if name == "client-ca-file" and not section:  # Kubernetes' name for the CA that verifies clients
+        return "ca-file"
     if section:
         keys = keys_of_port("peer" if "peer" in section else "client")
         known |= {key.rpartition(".")[2].lower(): flag for key, flag in keys.items()}
