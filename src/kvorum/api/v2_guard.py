@@ -20,16 +20,23 @@ from kvorum.errors import EtcdError
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.tls.identity import CERTIFICATE_NAME
+from kvorum.telemetry.logging import Logger
 
 _UNGUARDED: Final = ("/etcdserverpb.Maintenance/Status", "/etcdserverpb.Cluster/")
 """v2 shows its members and statistics to all, too. ``MembershipAccess`` checks changes of members."""
+_EXPLANATION: Final = (
+    "refusing calls of the v3 API without credentials, because the v2 API has authentication enabled; give"
+    " clients the password of v2's root, or enable the authentication of v3 and give them users"
+)
 
 
 @final
 class V2Guard:
     """Applies the users of v2 to gRPC calls. Call ``update`` whenever those users change."""
 
-    def __init__(self, gate: Gate, credentials: Credentials, access: V2Access) -> None:
+    def __init__(self, gate: Gate, credentials: Credentials, access: V2Access, log: Logger) -> None:
+        self._log: Final = log
+        self._has_explained = False
         self._gate: Final = gate
         self._credentials: Final = credentials
         self._access: Final = access
@@ -62,6 +69,9 @@ class V2Guard:
             return None
         if call.connection.extra_info(CERTIFICATE_NAME) or self.has_token_of_root(call):
             return None
+        if not self._has_explained:  # clients recognize the errors by their text, so that cannot say it
+            self._has_explained = True
+            self._log.warn(_EXPLANATION, {"method": call.method, "remote-addr": call.peer})
         has_token = token_of(call.request.fields) is not None
         return errors.ERR_INVALID_AUTH_TOKEN() if has_token else errors.ERR_USER_EMPTY()
 

@@ -269,9 +269,7 @@ class RunningMember:
         load.on_second = work.next_second
         return work
 
-    def _install_checkup(
-        self, grpc: GrpcServer, gate: Gate, v2: V2Api | None, work: FailedWorkReporter
-    ) -> None:
+    def _install_checkup(self, grpc: GrpcServer, gate: Gate, work: FailedWorkReporter) -> None:
         node = self.node
         job_checks = JobChecks(
             node,
@@ -279,7 +277,7 @@ class RunningMember:
             self._starting.security,
             self._starting.tokens,
             self._starting.audit,
-            serves_v2=v2 is not None,
+            serves_v2=self.config.enable_v2,
             folders=(self.config.snap_path, self.config.wal_path),
             clock_drifts=self._transport.connections.clock_drifts,
         )
@@ -318,12 +316,12 @@ class RunningMember:
         )
         return interceptors
 
-    def _install_load(self, gate: Gate, v2: V2Api | None, of: MemberInterceptors) -> LoadService:
+    def _install_load(self, gate: Gate, v2: V2Api, of: MemberInterceptors) -> LoadService:
         """Report and limit the load of clients."""
         node, grpc, by_cert = self.node, self._ports.grpc, bool(self.config.value("client-cert-auth"))
         load = LoadService(grpc, self._ports.http, of.load, of.meter, node.watch_hub, by_certificate=by_cert)
         self._services.add("rate limits", stop=load.stop)
-        load.register(grpc, lambda: not gate.users.enabled and v2 is not None and v2.access.enabled)
+        load.register(grpc, lambda: not gate.users.enabled and v2.access.enabled)
         if self.config.rate_limits:
             load.limit(self.config.rate_limits, self._starting.rate_limits, self.log, node.problems)
         return load
@@ -411,21 +409,21 @@ class RunningMember:
             refusals=self._ports.refusals,
         )
         interceptors = self._intercept(gate)
-        v2 = self._install_v2(gate) if config.enable_v2 else None
+        v2 = self._install_v2(gate)
         v3 = V3Api(node, gate, grpc, self.log)
         v3.install_data(config.max_txn_ops)
         v3.install_administration(
             self._passwords,
             leader_transfer=self._cluster_services.leader_transfer,
             snapshots=self._transport.callbacks.source,
-            check_member_change=None if v2 is None else v2.membership.check_call,
+            check_member_change=v2.membership.check_call,
         )
         self._install_health(grpc)
         load = self._install_load(gate, v2, interceptors)
-        self._install_checkup(grpc, gate, v2, self._report_failed_work(load, interceptors))
+        self._install_checkup(grpc, gate, self._report_failed_work(load, interceptors))
         self._install_console(grpc, v3.streams)
         audit = self._starting.audit
-        AuditService(audit, lambda: gate.users.enabled or v2 is None or not v2.access.enabled).register(grpc)
+        AuditService(audit, lambda: gate.users.enabled or not v2.access.enabled).register(grpc)
         TimingService(interceptors.slow_calls, self._revision_clock).register(grpc)
         ReflectionService(grpc).install()
         view = NodeHealth(node, float(config.request_timeout.seconds), self._transport.connections)
@@ -480,10 +478,12 @@ class RunningMember:
         return metrics
 
     def _install_v2(self, gate: Gate) -> V2Api:
+        """The users of v2 guard the other API even if this one is off, because its keys are still stored."""
         node, config = self.node, self.config
         peers = self._transport.connections.metrics
         v2 = V2Api(node, self.log, config.name, peers, self._passwords, gate)
-        v2.install(self._ports.http)
+        if config.enable_v2:
+            v2.install(self._ports.http)
         return v2
 
     def _gate_of_gateway(self, request: HttpRequest) -> HttpResponse | None:

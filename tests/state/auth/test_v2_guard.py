@@ -69,6 +69,17 @@ def test_a_guest_has_only_what_was_granted(inside: Inside, users: Users) -> None
         users.anonymous.range(b"k")
 
 
+def test_v3_stays_closed_when_the_v2_api_is_turned_off(tmp_path: Path) -> None:
+    with running_inside(tmp_path, FLAGS) as first:
+        enable(first.endpoint)
+    with running_inside(tmp_path, ["--enable-v2=false"]) as inside, closing(Users(inside.endpoint)) as users:
+        with refused_with(errors.ERR_USER_EMPTY()):
+            users.anonymous.put(b"k", b"v")
+        with RawClient(inside.endpoint) as client, refused_with(errors.ERR_PERMISSION_DENIED()):
+            client.member_add("http://127.0.0.1:1", learner=True)
+        users.log_in("root", "root").put(b"k", b"v")
+
+
 def test_a_token_lasts_as_long_as_the_password_and_the_role(inside: Inside, users: Users) -> None:
     enable(inside.endpoint)
 

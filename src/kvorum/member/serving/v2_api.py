@@ -54,7 +54,7 @@ class V2Api:
         v3 = V3Users(gate, passwords, node.reader.catch_up)
         access = V2Access(credentials, v3, log, gate.refusals)
         self.access: Final = access
-        guard = V2Guard(gate, credentials, access)
+        guard = V2Guard(gate, credentials, access, log)
         v2.store.hub.on_users_changed = guard.update
         self.membership: Final = MembershipAccess(v3, access, guard, node.reader.catch_up, node.position, log)
         """Decides whether a request may change members, for the v2 and the v3 API."""
