@@ -312,21 +312,23 @@ def _try_root(session: Session, password: str) -> bool:
     name, secret = f"create-root-{secrets.token_hex(4)}", secrets.token_hex(16)
     _add_admin(session, name, secret)
     with Client(session.settings._replace(user=name, password=secret)) as admin:
+        works = False
         try:
             _grant_root(session, _ROOT)
             session.call("Auth/AuthEnable", pb.AuthEnableRequest(), pb.AuthEnableResponse)
             request = pb.AuthenticateRequest(name=_ROOT, password=password)
             admin.call("Auth/Authenticate", request, pb.AuthenticateResponse)
+            works = True
         except CallError as error:
-            if error.details != ERR_AUTH_FAILED.message and _NOTHING_TO_COMPARE not in error.details:
+            if error.details == ERR_AUTH_FAILED.message:
+                raise CtlError(EXIT_ERROR, _ROOT_IS_KEPT) from None
+            if _NOTHING_TO_COMPARE not in error.details:
                 raise
-            admin.call("Auth/AuthDisable", pb.AuthDisableRequest(), pb.AuthDisableResponse)
-            if _NOTHING_TO_COMPARE in error.details:
-                return False
-            raise CtlError(EXIT_ERROR, _ROOT_IS_KEPT) from None
         finally:
+            if not works:  # also after a signal or a timeout
+                admin.call("Auth/AuthDisable", pb.AuthDisableRequest(), pb.AuthDisableResponse)
             _delete_user(admin, name)
-    return True
+    return works
 
 
 def _add_admin(session: Session, name: str, password: str) -> None:
