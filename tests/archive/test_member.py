@@ -161,16 +161,17 @@ def test_a_cluster_with_another_past_begins_its_own_timeline(
 
     member.start()
     wait_archived(folder, client.status().header.revision, timelines=2)
-    while client.put(b"key", b"new").header.revision < 8:
+    while (last := client.put(b"key", b"new").header.revision) < 8:
         pass
-    new = wait_archived(folder, 8, timelines=2)
+    new = wait_archived(folder, last, timelines=2)
     assert before.items() <= contents(folder).items()
-    for target in ([], ["--to-revision", "4"]):
+    # After a forced start, the new timeline has no revision in common with the old one.
+    for target in [[]] if successor.endswith("gone on") else [[], ["--to-revision", "4"]]:
         refused = kvorumutl("archive", "restore", folder, "--data-dir", tmp_path / "new", *target)
         assert "several timelines" in refused.stderr
         assert old.files.url in refused.stderr
     assert restored_hash(kvorumutl, old.files.url, tmp_path / "a", "--to-revision", "4") == (4, old_hash)
-    assert restored_hash(kvorumutl, new.files.url, tmp_path / "b") == (8, client.hash_kv().hash)
+    assert restored_hash(kvorumutl, new.files.url, tmp_path / "b") == (last, client.hash_kv().hash)
 
 
 @pytest.mark.slow

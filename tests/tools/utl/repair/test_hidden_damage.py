@@ -105,10 +105,10 @@ def test_a_torn_record_is_dropped_with_a_warning(torn, kvorumutl, out):
 
 @pytest.mark.parametrize("suffix", [".wal", ".snap"])
 def test_a_missing_permission_is_no_damage(whole, kvorumutl, monkeypatch, suffix):
-    def open_unless_denied(path, *more, real=os.open):
+    def open_unless_denied(path, *more, real=os.open, **options):
         if str(path).endswith(suffix):
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), path)
-        return real(path, *more)
+        return real(path, *more, **options)
 
     monkeypatch.setattr(os, "open", open_unless_denied)
     done = kvorumutl("verify", whole)
