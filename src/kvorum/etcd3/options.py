@@ -11,7 +11,6 @@ from kvorum.client.address import Address, parse_address, refuse_ignored_parts, 
 from kvorum.client.security import Tls, latest_context
 from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.hidden import hidden, hidden_urls
-from kvorum.net import forward_proxy
 
 T = TypeVar("T")
 GrpcOptions: TypeAlias = Iterable[tuple[str, Any]] | Mapping[str, Any]
@@ -102,9 +101,7 @@ def channel_options(
         latest_context=latest_context(tls or Tls(), addresses) if is_secure else None,
     )
     receive, send = (int(options.pop(f"grpc.max_{way}_message_length", -1)) for way in ("receive", "send"))
-    has_proxy = any(not one.path and forward_proxy.proxy_for(one.host, one.port) for one in addresses)
-    if not options.pop("grpc.enable_http_proxy", True) and has_proxy:
-        raise ValueError("grpc.enable_http_proxy does not bypass the proxy; add the members to NO_PROXY")
+    options.pop("grpc.enable_http_proxy", None)  # the library always connects directly
     if unknown := [name for name in options if not name.startswith(_TUNING)]:
         warnings.warn(f"kvorum.etcd3 does not use grpcio, and ignores {', '.join(unknown)}", stacklevel=2)
     return ChannelOptions(connection, limits.MESSAGE_BYTES if receive < 0 else receive, send)
