@@ -478,7 +478,7 @@ class RunningMember:
         return metrics
 
     def _install_v2(self, gate: Gate) -> V2Api:
-        """The users of v2 guard the other API even if this one is off, because its keys are still stored."""
+        """Serve v2 if it is on. Its users guard v3 in any case, because its keys are still stored."""
         node, config = self.node, self.config
         peers = self._transport.connections.metrics
         v2 = V2Api(node, self.log, config.name, peers, self._passwords, gate)
