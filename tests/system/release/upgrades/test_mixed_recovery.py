@@ -40,6 +40,8 @@ def programs(request):
 
 def assert_all_have_the_data(cluster):
     assert {read(cluster, member, b"account") for member in cluster.members} == {b"amount=1000"}
+    # At the revision of a skip, the member that has compacted there responds with that compaction's hash.
+    cluster.client(cluster.members[0]).put(b"later", b"")
     cluster.check_equal()
 
 
