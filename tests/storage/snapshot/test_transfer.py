@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -624,11 +625,10 @@ def test_a_cancelled_export_leaves_no_process_and_no_reader(members: Callable[[]
     member.fill(1000)
 
     async def test() -> None:
+        others = set(psutil.Process().children())
         opening = asyncio.ensure_future(member.source.open_with_v2())
-        started = exports()
-        while not started:
+        while not (started := set(psutil.Process().children()) - others):  # it may have ended already
             await asyncio.sleep(0)
-            started = exports()
         opening.cancel()
         with pytest.raises(asyncio.CancelledError):
             await opening
@@ -638,13 +638,14 @@ def test_a_cancelled_export_leaves_no_process_and_no_reader(members: Callable[[]
     run(test())
 
 
-def exports(module: str = "export_bbolt") -> list[psutil.Process]:
+def exports(module: str) -> list[psutil.Process]:
     """Return the processes that this process has started with a module."""
-    return [
-        child
-        for child in psutil.Process().children()
-        if f"kvorum.storage.snapshot.{module}" in child.cmdline()
-    ]
+    found = []
+    for child in psutil.Process().children():
+        with suppress(psutil.NoSuchProcess):  # which includes a zombie
+            if f"kvorum.storage.snapshot.{module}" in child.cmdline():
+                found.append(child)
+    return found
 
 
 CHILD: Final = """
