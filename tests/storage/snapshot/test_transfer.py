@@ -625,10 +625,11 @@ def test_a_cancelled_export_leaves_no_process_and_no_reader(members: Callable[[]
     member.fill(1000)
 
     async def test() -> None:
-        others = set(psutil.Process().children())
+        others, started = set(psutil.Process().children()), set()
         opening = asyncio.ensure_future(member.source.open_with_v2())
-        while not (started := set(psutil.Process().children()) - others):  # it may have ended already
+        while not started:
             await asyncio.sleep(0)
+            started = set(psutil.Process().children()) - others  # it may have ended already
         opening.cancel()
         with pytest.raises(asyncio.CancelledError):
             await opening
