@@ -147,6 +147,6 @@ def first_line(*command: str) -> str:
     """Return the first line that a program prints, or nothing if it fails or is missing."""
     try:
         output = subprocess.check_output(command, cwd=results.ROOT, stderr=subprocess.DEVNULL, text=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return ""
     return output.partition("\n")[0]

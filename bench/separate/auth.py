@@ -45,7 +45,7 @@ class Flood:
         self._stopped: Final = threading.Event()
         self._thread: Final = threading.Thread(target=self._run)
 
-    def __enter__(self) -> "Flood":
+    def __enter__(self) -> Flood:
         """Start the flood."""
         self._thread.start()
         return self

@@ -86,7 +86,7 @@ class Turn:
     cpu_seconds: float
 
     @classmethod
-    def read(cls, line: str) -> "Turn":
+    def read(cls, line: str) -> Turn:
         assert line, "a client has failed"
         count, seconds, cpu_seconds = map(float, line.split())
         return cls(seconds / count, cpu_seconds / count)

@@ -55,7 +55,7 @@ class Etcd:
         while True:
             try:
                 event = self._ask("GET", key, {"wait": "true", "recursive": "true", "waitIndex": since})
-            except (OSError, http.client.HTTPException, json.JSONDecodeError):
+            except OSError, http.client.HTTPException, json.JSONDecodeError:
                 time.sleep(0.1)  # the member is away; continue from the last index
                 continue
             since = event["node"]["modifiedIndex"] + 1

@@ -60,6 +60,6 @@ def draw(paths: list[Path], seed: int) -> Iterator[Mutant]:
         try:
             text = modules[path].deep_replace(old, new).code
             compile(text, path, "exec")
-        except (SyntaxError, cst.CSTValidationError):
+        except SyntaxError, cst.CSTValidationError:
             continue
         yield Mutant(path, operator, text, _lines(path.read_text(), text))

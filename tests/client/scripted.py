@@ -24,7 +24,7 @@ class Served(asyncio.Protocol):
     With ``names_cluster``, the server itself answers the question for the cluster ID, and does not note it.
     """
 
-    def __init__(self, answer: Callable[["Served", int, str], None], names_cluster: bool = True) -> None:
+    def __init__(self, answer: Callable[[Served, int, str], None], names_cluster: bool = True) -> None:
         self._names_cluster: Final = names_cluster
         self._answer: Final = answer
         self._paths: Final[dict[int, str]] = {}

@@ -141,7 +141,7 @@ class Machine:
         )
         self.drive()
 
-    def elect(self) -> "Machine":
+    def elect(self) -> Machine:
         self.raft.campaign()
         self.drive()
         assert self.raft.is_leader

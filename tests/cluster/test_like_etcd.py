@@ -37,13 +37,13 @@ class Pair:
     def __init__(self, theirs: Cluster, ours: Cluster) -> None:
         self.clusters: Final = (theirs, ours)
 
-    def same(self, act: Callable[["View"], Any]) -> Any:
+    def same(self, act: Callable[[View], Any]) -> Any:
         """Run an operation on both, and return the outcome, which must be equal."""
         theirs, ours = (outcome(View(cluster), act) for cluster in self.clusters)
         assert ours == theirs
         return ours
 
-    def each(self, act: Callable[["View"], object]) -> None:
+    def each(self, act: Callable[[View], object]) -> None:
         """Run an operation on both, and ignore the outcome."""
         for cluster in self.clusters:
             act(View(cluster))
@@ -227,7 +227,7 @@ VALIDATE, ENABLE, CANCEL, UNHEARD_OF = (cast("pb.DowngradeRequest.DowngradeActio
 
 def downgrade(
     view: View,
-    action: "pb.DowngradeRequest.DowngradeAction",
+    action: pb.DowngradeRequest.DowngradeAction,
     target: str,
     *,
     at: str = "3.7.0",

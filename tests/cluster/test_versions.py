@@ -200,7 +200,7 @@ class Watched:
             self.cluster, self.member, self.member.propose, self.network, self.clock, SILENT
         )
 
-    async def __aenter__(self) -> "Watched":
+    async def __aenter__(self) -> Watched:
         self.task = asyncio.ensure_future(self.monitor.run())
         await settle()
         return self

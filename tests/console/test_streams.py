@@ -15,7 +15,7 @@ def test_a_quiet_stream_has_signs_of_life_and_ends_with_its_page(monkeypatch: py
     monkeypatch.setattr(limits, "SIGN_OF_LIFE_SECONDS", 0.001)
     changed, closed = asyncio.Event(), asyncio.Event()
 
-    async def messages() -> AsyncGenerator[Answer, None]:
+    async def messages() -> AsyncGenerator[Answer]:
         try:
             await changed.wait()
             yield {}

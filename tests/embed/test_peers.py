@@ -119,7 +119,7 @@ def eventually(call: Callable[[], object]):
     def succeeds() -> bool:
         try:
             results.append(call())
-        except (UnavailableError, TimeoutError):
+        except UnavailableError, TimeoutError:
             return False
         return True
 

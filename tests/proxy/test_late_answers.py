@@ -43,7 +43,7 @@ class SlowMember:
         self._add("Watch", "Watch", stream, self._watch, pb.WatchRequest)
         self.endpoint: Final = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
 
-    def __enter__(self) -> "SlowMember":
+    def __enter__(self) -> SlowMember:
         self._server.start()
         return self
 

@@ -138,7 +138,7 @@ class Scenario:
         """Pass a response of the member to one of the broadcasts, counted in the order of their creation."""
         self.proxy.handle_response([*cast(Any, self.proxy)._broadcasts][number], response)
 
-    async def __aenter__(self) -> "Scenario":
+    async def __aenter__(self) -> Scenario:
         return self
 
     async def __aexit__(self, *_: object) -> None:

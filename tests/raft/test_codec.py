@@ -219,7 +219,7 @@ def test_a_message_with_any_damage_is_decoded_as_by_the_protobuf_runtime() -> No
     def outcome(decode, data):
         try:
             return decode(data)
-        except (codec.CodecError, DecodeError):
+        except codec.CodecError, DecodeError:
             return None
 
     entries = [Entry(7, 301, data=b"put"), Entry(7, 302)]

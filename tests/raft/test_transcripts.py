@@ -160,13 +160,13 @@ class View:
     config: Configuration
 
     @classmethod
-    def of(cls, member: Member) -> "View":
+    def of(cls, member: Member) -> View:
         raft = member.raft._raft
         log = raft.log
         entries = log.slice(log.first_index, log.last_index + 1)
         return cls(raft.role, raft.term, log.offset, entries, log.committed, raft.config)
 
-    def changes_since(self, before: "View") -> Iterator[str]:
+    def changes_since(self, before: View) -> Iterator[str]:
         if (self.role, self.term) != (before.role, before.term):
             yield f"{ROLES[self.role]} in term {self.term}"
         kept = set(self.entries)

@@ -147,7 +147,7 @@ def run_logged(command, root, log, lock, seconds=None):
     ):
         try:
             return process.wait(seconds)
-        except (KeyboardInterrupt, subprocess.TimeoutExpired):
+        except KeyboardInterrupt, subprocess.TimeoutExpired:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGINT)  # so that the tests stop their members
                 try:

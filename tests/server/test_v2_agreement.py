@@ -217,7 +217,7 @@ def test_a_member_that_missed_the_first_write_returns_while_clients_write(tmp_pa
                 late.start()
             try:
                 written.append((await write(writer, V2Request("POST", "/1/queue", "x"))).node.key)
-            except (EtcdError, V2Error):
+            except EtcdError, V2Error:
                 refused += 1
                 await asyncio.sleep(0.1)
         await settle(cluster, 5)

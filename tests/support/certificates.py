@@ -43,7 +43,7 @@ class Authority:
         self,
         directory: Path,
         name: str = "authority",
-        parent: "Authority | None" = None,
+        parent: Authority | None = None,
         ends: datetime.timedelta = 30 * DAY,
         begins: datetime.timedelta = -DAY,
     ) -> None:
@@ -93,7 +93,7 @@ class Authority:
         )
         return Pair(cert_path, key_path, certificate)
 
-    def revoke(self, pairs: "Sequence[Pair | Authority]", encoding: Encoding, name: str) -> Path:
+    def revoke(self, pairs: Sequence[Pair | Authority], encoding: Encoding, name: str) -> Path:
         """Return a revocation list with these certificates."""
         now = datetime.datetime.now(datetime.UTC)
         builder = (

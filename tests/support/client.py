@@ -209,7 +209,7 @@ class Client:
         """Close the channel."""
         self.channel.close()
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         """Return the client itself."""
         return self
 

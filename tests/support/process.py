@@ -215,7 +215,7 @@ class Member:
             *self.flags,
         ]
 
-    def start(self, *, failpoints: str = "", wait: bool = True) -> "Member":
+    def start(self, *, failpoints: str = "", wait: bool = True) -> Member:
         """Start the process and wait until it serves clients. Returns the member itself.
 
         ``failpoints`` becomes ``KVORUM_FAILPOINTS`` for this run only. With ``wait=False`` it returns at once
@@ -314,7 +314,7 @@ class Member:
         self._paused = False
         self.signal(signal.SIGCONT)
 
-    def restart(self, *, failpoints: str = "") -> "Member":
+    def restart(self, *, failpoints: str = "") -> Member:
         """Stop the member cleanly, and start it on the same directory and ports."""
         self.stop()
         return self.start(failpoints=failpoints)
@@ -353,7 +353,7 @@ class Member:
         with self._changed:
             return "\n".join(self.log_lines[-lines:])
 
-    def __enter__(self) -> "Member":
+    def __enter__(self) -> Member:
         """Start the member unless it runs."""
         return self if self.running else self.start()
 

@@ -36,7 +36,7 @@ def check_replay(data_dir: Path, max_learners: int = 1, *, compare: bool = True)
         return False  # the database may come from another member, or from a backup
     try:
         return _replay(folder / "wal", database, max_learners, compare)
-    except (WalError, BackendError):
+    except WalError, BackendError:
         return False
 
 

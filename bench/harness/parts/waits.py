@@ -75,7 +75,7 @@ class Probes:
         except Exception as error:
             self._errors.append(error)
 
-    def __enter__(self) -> "Probes":
+    def __enter__(self) -> Probes:
         """Start the clients. Returns after each has been answered a few times."""
         for thread in self._threads:
             thread.start()

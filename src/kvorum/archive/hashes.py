@@ -106,5 +106,5 @@ def read(files: TimelineFiles, file: HashFile) -> RecordedHash:
     try:
         fields = json.loads(files.read(file.name))
         return RecordedHash(str(fields["member"]), dict(fields["parts"]))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise DamagedError(file.name, "is damaged: it is not a hash") from None

@@ -36,7 +36,7 @@ def refuse_quotes(name: str, value: str) -> None:
         raise ArchiveError(f"{name} is enclosed in quotes, which have become part of the value; remove them")
 
 
-def client_options() -> "ClientConfig":
+def client_options() -> ClientConfig:
     """Check the variables, and return the options that obstore does not read itself. Raises ArchiveError.
 
     Empty variables are removed from the environment, because obstore has no other way to ignore them.

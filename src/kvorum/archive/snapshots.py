@@ -120,7 +120,7 @@ def check(files: TimelineFiles, snapshot: FullSnapshot) -> None:
     try:
         for number in range(describe(files, snapshot).blocks):
             files.check(snapshot.block(number))
-    except (DamagedError, StoreUnavailableError):
+    except DamagedError, StoreUnavailableError:
         raise
     except ArchiveError:
         pass  # a member may have only the permissions to list, write and delete

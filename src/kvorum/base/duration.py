@@ -22,7 +22,7 @@ class Duration(int):
         return self / 1e9
 
     @classmethod
-    def from_seconds(cls, seconds: float) -> "Duration":
+    def from_seconds(cls, seconds: float) -> Duration:
         """Return the duration nearest to ``seconds``."""
         return cls(round(seconds * 1e9))
 

@@ -159,7 +159,7 @@ def _unescape(text: str, index: int) -> tuple[bytes, int]:
             raise GoSyntaxError(text)
         raw = octal or kind == "x"
         return (bytes([code]) if raw else chr(code).encode()), start + length
-    except (ValueError, OverflowError, UnicodeEncodeError):
+    except ValueError, OverflowError, UnicodeEncodeError:
         raise GoSyntaxError(text) from None
 
 

@@ -64,7 +64,7 @@ class KeySet:
         self._size = 0
 
     @classmethod
-    def of(cls, keys: Collection[bytes]) -> "KeySet":
+    def of(cls, keys: Collection[bytes]) -> KeySet:
         """Create a set from distinct keys in any order.
 
         The keys are sorted in steps of some milliseconds, because another thread may need the interpreter

@@ -22,6 +22,6 @@ def both_zones(time_ms: int) -> str:
     """Return a text such as ``2026-12-29T10:15:00.250Z (2026-12-29 11:15:00.250 +01:00)``."""
     try:
         local = utc_time(time_ms).astimezone().isoformat(" ", "milliseconds")
-    except (OSError, OverflowError, ValueError):  # the first or the last day of the range
+    except OSError, OverflowError, ValueError:  # the first or the last day of the range
         return time_text(time_ms)
     return f"{time_text(time_ms)} ({local[:23]} {local[23:]})"

@@ -120,7 +120,7 @@ _ACCESS_NAMES: Final = {number: name for name, number in _ACCESS.items()}
 class _Service:
     """Calls of one kind, with the client's timeout."""
 
-    def __init__(self, session: "ClientSession", timeout: float | None) -> None:
+    def __init__(self, session: ClientSession, timeout: float | None) -> None:
         self._session: Final = session
         self._timeout: Final = timeout
 
@@ -304,7 +304,7 @@ class AsyncMaintenance(_Service):
                 await session.call(
                     "KV/Range", read, pb.RangeResponse, self._timeout, repeatable=True, endpoint=source
                 )
-            except (UnavailableError, TimeoutError):
+            except UnavailableError, TimeoutError:
                 if endpoint or source in failed:
                     raise
                 failed.add(source)

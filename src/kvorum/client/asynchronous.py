@@ -92,7 +92,7 @@ class AsyncClient:
         tls: Tls | None = None,
         timeout: Seconds | None = limits.CALL_SECONDS,
         max_message_bytes: int = limits.MESSAGE_BYTES,
-        tracer: "Tracer | None" = None,
+        tracer: Tracer | None = None,
         namespace: Text = OMITTED,
     ) -> None:
         """Create a client. This does not connect yet.
@@ -153,7 +153,7 @@ class AsyncClient:
             parts.append(f"namespace={namespace!r}")
         return f"<AsyncClient {', '.join(filter(None, parts))}{', closed' if self.closed else ''}>"
 
-    async def __aenter__(self) -> "AsyncClient":
+    async def __aenter__(self) -> AsyncClient:
         self._check_block()
         return self
 
@@ -204,7 +204,7 @@ class AsyncClient:
         """Whether the client was closed."""
         return self._session.closed
 
-    def with_timeout(self, seconds: Seconds | None) -> "AsyncClient":
+    def with_timeout(self, seconds: Seconds | None) -> AsyncClient:
         """Return a client with another timeout: ``etcd.with_timeout(1).get("a")``.
 
         The two clients share their connections. Closing one of them closes both.
@@ -212,7 +212,7 @@ class AsyncClient:
         return self._of(self._session, seconds_of(seconds, "timeout"))
 
     @staticmethod
-    def _of(session: ClientSession, timeout_seconds: float | None) -> "AsyncClient":
+    def _of(session: ClientSession, timeout_seconds: float | None) -> AsyncClient:
         """Return a client that uses existing connections."""
         client = object.__new__(AsyncClient)
         client._session, client._timeout, client._is_copy = session, timeout_seconds, True

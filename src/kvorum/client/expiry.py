@@ -65,7 +65,7 @@ def ttl_seconds(ttl: Ttl) -> int:
 
 
 async def grant(
-    session: "ClientSession", ttl: Ttl, lease_id: SupportsIndex, timeout_seconds: float | None
+    session: ClientSession, ttl: Ttl, lease_id: SupportsIndex, timeout_seconds: float | None
 ) -> pb.LeaseGrantResponse:
     """Create a lease. With the ID 0, the members choose one."""
     request = pb.LeaseGrantRequest(TTL=ttl_seconds(ttl), ID=index(lease_id))
@@ -76,7 +76,7 @@ async def grant(
 
 
 async def put_expiring(
-    session: "ClientSession", request: pb.PutRequest, ttl: Ttl, timeout_seconds: float | None
+    session: ClientSession, request: pb.PutRequest, ttl: Ttl, timeout_seconds: float | None
 ) -> pb.PutResponse:
     """Put a key with a new lease. The timeout is for all calls together."""
     if request.lease or request.ignore_lease:
@@ -101,7 +101,7 @@ async def put_expiring(
 
 
 async def write_expiring(
-    session: "ClientSession",
+    session: ClientSession,
     ttls: Collection[int],
     write: Callable[[Mapping[int, int]], Awaitable[bool]],
     timeout_seconds: float | None,
@@ -133,7 +133,7 @@ async def write_expiring(
                 await asyncio.gather(*(_revoke(session, lease, timeout_seconds) for lease in leases.values()))
 
 
-async def _revoke(session: "ClientSession", lease_id: int, timeout_seconds: float | None) -> None:
+async def _revoke(session: ClientSession, lease_id: int, timeout_seconds: float | None) -> None:
     with suppress(EtcdError):  # then it expires
         request = pb.LeaseRevokeRequest(ID=lease_id)
         await session.call("Lease/LeaseRevoke", request, pb.LeaseRevokeResponse, timeout_seconds)

@@ -43,7 +43,7 @@ class AsyncLease:
     the task that renews was cancelled or has failed. Its keys then stay until it expires or is revoked.
     """
 
-    def __init__(self, session: "ClientSession", ttl: Ttl, timeout_seconds: float | None) -> None:
+    def __init__(self, session: ClientSession, ttl: Ttl, timeout_seconds: float | None) -> None:
         self._session: Final = session
         self._timeout_seconds: Final = timeout_seconds
         self._wanted_ttl: Final = ttl_seconds(ttl)
@@ -84,7 +84,7 @@ class AsyncLease:
             raise RuntimeError(_NOT_GRANTED)
         return self.id
 
-    async def __aenter__(self) -> "AsyncLease":
+    async def __aenter__(self) -> AsyncLease:
         await self.grant()
         return self
 

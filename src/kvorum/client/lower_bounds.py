@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
 
-async def execute(client: "AsyncClient", txn: Txn) -> TxnResult:
+async def execute(client: AsyncClient, txn: Txn) -> TxnResult:
     """Execute a transaction that has such comparisons, atomically."""
     for attempt in range(1, limits.TRANSACTION_ATTEMPTS + 1):
         guards: list[Comparison] = []
@@ -35,7 +35,7 @@ async def execute(client: "AsyncClient", txn: Txn) -> TxnResult:
     raise ConflictError(ABORTED, "other clients have changed a value compared with >= in each attempt")
 
 
-async def _decided(client: "AsyncClient", txn: Txn, guards: list[Comparison]) -> Txn:
+async def _decided(client: AsyncClient, txn: Txn, guards: list[Comparison]) -> Txn:
     """Return the transaction without such comparisons, and add the conditions under which it is the same.
 
     The members evaluate the comparisons of nested transactions before any write, as they do the guards.
@@ -54,7 +54,7 @@ async def _decided(client: "AsyncClient", txn: Txn, guards: list[Comparison]) ->
     return Txn(when, await branch(txn.then), await branch(txn.otherwise))
 
 
-async def _is_at_least(client: "AsyncClient", keys: KeyRange, bound: bytes, guards: list[Comparison]) -> bool:
+async def _is_at_least(client: AsyncClient, keys: KeyRange, bound: bytes, guards: list[Comparison]) -> bool:
     """Decide one comparison. Its guards tolerate as many changes of the keys as they can."""
     found = await client.range(keys, limit=1, sort_by="value")
     if not found:

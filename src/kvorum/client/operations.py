@@ -156,9 +156,9 @@ class Delete(Operation):
 class Txn(Operation):
     """A transaction, alone or as an operation of another one."""
 
-    when: Sequence["Comparison"] = ()
-    then: Sequence["Operation"] = ()
-    otherwise: Sequence["Operation"] = ()
+    when: Sequence[Comparison] = ()
+    then: Sequence[Operation] = ()
+    otherwise: Sequence[Operation] = ()
 
     def __post_init__(self) -> None:
         for name in ("when", "then", "otherwise"):

@@ -84,7 +84,7 @@ class Renewals:
     renewal has no answer yet.
     """
 
-    def __init__(self, session: "ClientSession") -> None:
+    def __init__(self, session: ClientSession) -> None:
         self._session: Final[ClientSession] = weakref.proxy(session)
         self._reference: Final = weakref.ref(session)
         """Only the renewer keeps the session alive, so that a dropped client without leases is freed."""
@@ -155,7 +155,7 @@ class Renewals:
         heapq.heappush(self._due, (grant.renew_at, grant.id))
         self._changed.set()
 
-    async def _run(self, session: "ClientSession") -> None:
+    async def _run(self, session: ClientSession) -> None:
         """Renew the leases over a new stream after each failure, unless no lease is left by then."""
         await asyncio.sleep(0)  # an eager task factory runs this before ``add`` has stored the lease
         refused_logins = 0

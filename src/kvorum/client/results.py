@@ -179,7 +179,7 @@ class TxnResult:
 
     succeeded: bool
     revision: int
-    results: Sequence["KeyValues | PutResult | DeleteResult | TxnResult"]
+    results: Sequence[KeyValues | PutResult | DeleteResult | TxnResult]
 
     def __bool__(self) -> bool:
         return self.succeeded

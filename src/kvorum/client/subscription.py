@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 _LOGGER: Final = logging.getLogger(__name__)
 _CLOSED: Final = "the client was closed"
-_RUNNING: Final[set["_Subscription"]] = set()
+_RUNNING: Final[set[_Subscription]] = set()
 """A subscription continues although the program does not refer to it."""
 
 
@@ -242,7 +242,7 @@ class AsyncSubscription(_Subscription):
                 for event in self._each(await self._source.batch()):
                     self._report_failure(event, await _outcome(self._call, event))
                     await asyncio.sleep(0)  # a long batch must not delay the renewals of leases
-        except (asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit):
+        except asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit:
             raise  # they are meant for the task or the program
         except BaseException as error:  # it is logged, and handed to the program
             failure = _as_exception(error)
@@ -302,14 +302,14 @@ class Subscription(_Subscription):
     program's exit, a running callback gets one second to return. It does not continue in the child of a fork.
     """
 
-    _watch: "Watch"
+    _watch: Watch
     _thread: threading.Thread
     _done: Latch
 
     @classmethod
     def _begin(
         cls,
-        watch: "Watch",
+        watch: Watch,
         callback: Callable[[Event], object],
         on_error: Callable[[Exception], object] | None,
     ) -> Self:

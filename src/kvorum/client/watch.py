@@ -122,10 +122,10 @@ class _Phase(Enum):
         self.has_begun = has_begun
         self.is_closed = is_closed
 
-    def after_confirmation(self) -> "_Phase":
+    def after_confirmation(self) -> _Phase:
         return _Phase.CLOSED if self.is_closed else _Phase.ACTIVE
 
-    def after_close(self) -> "_Phase":
+    def after_close(self) -> _Phase:
         return _Phase.CLOSED if self.has_begun else _Phase.CLOSED_EARLY
 
 
@@ -166,7 +166,7 @@ class AsyncWatch:
 
     def __init__(
         self,
-        session: "ClientSession",
+        session: ClientSession,
         keys: Keys,
         start_revision: int,
         *,
@@ -229,14 +229,14 @@ class AsyncWatch:
         """Whether the watch has ended, and all its events were read."""
         return self._phase.is_closed and not self._events and self._refusal is None
 
-    async def __aenter__(self) -> "AsyncWatch":
+    async def __aenter__(self) -> AsyncWatch:
         await self._wait_begun(is_block=True)
         return self
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    def __aiter__(self) -> "AsyncWatch":
+    def __aiter__(self) -> AsyncWatch:
         return self
 
     async def __anext__(self) -> Event:

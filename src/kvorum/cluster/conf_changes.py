@@ -118,7 +118,7 @@ class MemberInfo:
         return json_text(self.fields()).encode()
 
     @staticmethod
-    def from_fields(fields: Mapping[str, Any]) -> "MemberInfo":
+    def from_fields(fields: Mapping[str, Any]) -> MemberInfo:
         """Create a member from the parsed fields of etcd's JSON.
 
         Raises:
@@ -136,7 +136,7 @@ class MemberInfo:
             raise ValueError(f"not a member: {error}") from None
 
     @staticmethod
-    def from_json(data: bytes | str) -> "MemberInfo":
+    def from_json(data: bytes | str) -> MemberInfo:
         """Create a member from etcd's JSON.
 
         Raises:

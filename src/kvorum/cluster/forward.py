@@ -170,7 +170,7 @@ class LeaderClient:
             return await self._client.post(
                 url, path, body, headers=headers, timeout_seconds=timeout_seconds, repeatable=True
             )
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     async def wait_to_retry(self, deadline: float) -> None:
@@ -201,7 +201,7 @@ class LeaderClient:
                 answer = await self._client.post(
                     url, path, headers=headers, timeout_seconds=self.timeout_seconds
                 )
-            except (NotSentError, ValueError):
+            except NotSentError, ValueError:
                 continue  # nothing was sent: try the next URL
             except OSError as error:
                 raise UnknownOutcomeError from error

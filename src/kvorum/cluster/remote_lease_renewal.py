@@ -165,7 +165,7 @@ def read_times_to_live(
     try:
         parts = [part for _, part in fields(body) if isinstance(part, bytes)]
         responses = [LeaseTimeToLiveResponse.FromString(part) for part in parts]
-    except (DecodeError, ValueError):
+    except DecodeError, ValueError:
         return None
     if status != 200 or [response.ID for response in responses] != list(lease_ids):
         return None

@@ -137,7 +137,7 @@ class Flag(NamedTuple):
         return _parse_url_list(text)
 
 
-def _parse_url_list(text: str) -> tuple["Url", ...]:
+def _parse_url_list(text: str) -> tuple[Url, ...]:
     """Parse URLs that are separated by commas. A repeated one counts once. Raises ValueError."""
     from kvorum.base.urls import parse_urls  # imported late, because kvorumctl has no such flags
 

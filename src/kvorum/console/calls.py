@@ -133,7 +133,7 @@ def decode(body: bytes) -> object:
     """Return the JSON of a call, or None if it is invalid."""
     try:
         return json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -200,7 +200,7 @@ class CallArguments:
                 return found
         raise ConsoleError("invalid", f"{name} is not a hexadecimal ID")
 
-    def objects(self, name: str, most: int) -> list["CallArguments"]:
+    def objects(self, name: str, most: int) -> list[CallArguments]:
         """Return a field with a list of objects."""
         found = self._fields.get(name)
         if not isinstance(found, list) or len(found) > most or any(type(one) is not dict for one in found):

@@ -13,7 +13,7 @@ _Subject = TypeVar("_Subject")
 _Result = TypeVar("_Result")
 
 
-async def changed_fields(poll: Callable[[], Awaitable[Answer]]) -> AsyncGenerator[Answer, None]:
+async def changed_fields(poll: Callable[[], Awaitable[Answer]]) -> AsyncGenerator[Answer]:
     """Yield the first answer of ``poll``, and then the fields of later answers that have changed."""
     sent: Answer = {}
     while True:

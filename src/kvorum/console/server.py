@@ -209,14 +209,14 @@ class ConsoleServer:
         pieces = handler(self._call(request))
         first = await anext(pieces, b"")  # until now, an error can be the answer
 
-        async def content() -> AsyncGenerator[bytes, None]:
+        async def content() -> AsyncGenerator[bytes]:
             async with aclosing(pieces):
                 try:
                     yield first
                     async for piece in pieces:
                         yield piece
                         await asyncio.sleep(0)  # asyncio logs writes until it has reported a lost connection
-                except (ConsoleError, EtcdError):
+                except ConsoleError, EtcdError:
                     request.abort()  # so that the browser does not save a part
 
         return HttpResponse(200, content(), (("Content-Type", "application/octet-stream"),))

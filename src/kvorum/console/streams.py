@@ -12,7 +12,7 @@ from kvorum.console.calls import Answer, ConsoleError, console_error, encode
 _SIGN_OF_LIFE: Final = b"\n"
 
 
-async def lines(messages: AsyncGenerator[Answer, None], *, writes: bool) -> AsyncGenerator[bytes, None]:
+async def lines(messages: AsyncGenerator[Answer], *, writes: bool) -> AsyncGenerator[bytes]:
     """Yield the lines of a stream, no faster than the browser reads them."""
     queue: asyncio.Queue[bytes] = asyncio.Queue()
     # One task reads all messages, because a timeout in their generator belongs to a task.
@@ -34,7 +34,7 @@ async def lines(messages: AsyncGenerator[Answer, None], *, writes: bool) -> Asyn
         await asyncio.gather(reading, return_exceptions=True)
 
 
-async def _read(messages: AsyncGenerator[Answer, None], queue: asyncio.Queue[bytes]) -> None:
+async def _read(messages: AsyncGenerator[Answer], queue: asyncio.Queue[bytes]) -> None:
     async with aclosing(messages):
         async for message in messages:
             queue.put_nowait(encode(message))

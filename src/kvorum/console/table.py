@@ -42,8 +42,8 @@ from kvorum.console.pages.keys import (
     values,
 )
 
-CallHandler: TypeAlias = Callable[[PageCall], Awaitable[Answer] | AsyncGenerator[Answer, None]]
-FileHandler: TypeAlias = Callable[[PageCall], AsyncGenerator[bytes, None]]
+CallHandler: TypeAlias = Callable[[PageCall], Awaitable[Answer] | AsyncGenerator[Answer]]
+FileHandler: TypeAlias = Callable[[PageCall], AsyncGenerator[bytes]]
 
 READS: Final[dict[str, CallHandler]] = {
     # Keys

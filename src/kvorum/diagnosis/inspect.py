@@ -43,7 +43,7 @@ async def ask(
 
 async def stream(
     client: AsyncClient, endpoint: str | None, method: str, request: Message, response: type[R]
-) -> AsyncGenerator[R, None]:
+) -> AsyncGenerator[R]:
     """Yield the messages of the member at an endpoint. Use it with ``aclosing``. Raises as ``ask``."""
     session = client._session
     for is_last_attempt in (False, True):

@@ -48,7 +48,7 @@ class Level(NamedTuple):
     separator: bytes
     as_of: int = 0
 
-    async def rows(self, parts: Sequence[KeyRange]) -> AsyncGenerator[list[LevelRow], None]:
+    async def rows(self, parts: Sequence[KeyRange]) -> AsyncGenerator[list[LevelRow]]:
         """Yield all rows in some parts of the branch, in order. The counts cover only these parts."""
         last: list[LevelRow] = []  # its branch may continue in the next part
         for part in parts:

@@ -21,7 +21,7 @@ def certificate_user(path: str) -> str:
     try:
         subject = x509.load_pem_x509_certificate(Path(path).read_bytes()).subject
         return str(subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)[-1].value)
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return ""
 
 

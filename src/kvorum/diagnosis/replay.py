@@ -56,7 +56,7 @@ async def changes(
     *,
     only_deletions: bool = False,
     max_bytes: int = 0,
-) -> AsyncGenerator[Sequence[kv_pb2.Event], None]:
+) -> AsyncGenerator[Sequence[kv_pb2.Event]]:
     """Yield the changes of a key or a prefix in whole revisions, from ``first`` to ``last`` or further.
 
     ``last`` must not be in the future, and ``max_bytes`` limits each response of the member.

@@ -19,7 +19,7 @@ _GROWTH: Final = 4
 
 async def scan(
     client: AsyncClient, keys: KeyRange, *, revision: int = 0, keys_only: bool = False
-) -> AsyncGenerator[KeyValues, None]:
+) -> AsyncGenerator[KeyValues]:
     """Yield the keys of a range in their order, as of ``revision``. 0 is the revision at the beginning.
 
     Each slice has that ``revision``, the ``total`` of the whole range, and whether ``more`` slices follow.

@@ -39,7 +39,7 @@ class Shell:
             words = (*words, f"--{_TIMEOUT}={timeout}")
         return " ".join([*before, shlex.join([program, *after, *words])])
 
-    def only(self, endpoints: Sequence[str]) -> "Shell":
+    def only(self, endpoints: Sequence[str]) -> Shell:
         """Return the same flags with these endpoints in place of the caller's."""
         return replace(self, flags={**self.flags, "endpoints": ",".join(endpoints)})
 

@@ -79,7 +79,7 @@ class Space(NamedTuple):
     """Without it, the history counts as 0, and the versions are those since the key was created."""
 
 
-async def measure(client: AsyncClient, parts: Sequence[KeyRange]) -> AsyncGenerator[Sizes, None]:
+async def measure(client: AsyncClient, parts: Sequence[KeyRange]) -> AsyncGenerator[Sizes]:
     """Yield the sizes of the keys in some ranges, in order. Raises EtcdError."""
     source = _from_kvorum
     for part in parts:
@@ -97,7 +97,7 @@ async def measure(client: AsyncClient, parts: Sequence[KeyRange]) -> AsyncGenera
                 continue
 
 
-async def _from_kvorum(client: AsyncClient, keys: KeyRange) -> AsyncGenerator[Sizes, None]:
+async def _from_kvorum(client: AsyncClient, keys: KeyRange) -> AsyncGenerator[Sizes]:
     request = SizesRequest(key=keys.start, range_end=keys.end)
     async with aclosing(inspect.stream(client, None, "Space/Sizes", request, SizesResponse)) as answers:
         while True:
@@ -116,7 +116,7 @@ async def _from_kvorum(client: AsyncClient, keys: KeyRange) -> AsyncGenerator[Si
                 request.key = found.keys[-1] + b"\0"
 
 
-async def _from_values(client: AsyncClient, keys: KeyRange) -> AsyncGenerator[Sizes, None]:
+async def _from_values(client: AsyncClient, keys: KeyRange) -> AsyncGenerator[Sizes]:
     async with aclosing(scan(client, keys)) as slices:
         async for found in slices:
             names, versions = [kv.key for kv in found], [kv.version for kv in found]

@@ -84,7 +84,7 @@ async def _ask(client: AsyncClient, member: LocatedMember) -> pb.TopResponse | s
     try:
         async with asyncio.timeout(limits.TOP_SECONDS), aclosing(answers):
             return await anext(answers, "it has sent no response")
-    except (AuthenticationError, PermissionDeniedError):
+    except AuthenticationError, PermissionDeniedError:
         raise
     except inspect.NeedsKvorumError:
         return "it is etcd, and does not count its clients"

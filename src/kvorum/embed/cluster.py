@@ -258,5 +258,5 @@ def _leads(metrics_port: ReservedPort, host: str) -> bool:
                 return False
             connection.request("GET", "/readyz/linearizable_read", headers={"Host": host})
             return connection.getresponse().status == 200
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return False

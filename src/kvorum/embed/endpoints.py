@@ -67,13 +67,13 @@ class Served:
             self._known_endpoints(), user=user, password=password, tls=tls, namespace=namespace
         )
 
-    def link(self) -> "Link":
+    def link(self) -> Link:
         """Return a new link, whose clients a test can cut off. It is closed with the member or cluster."""
         from kvorum.embed.links.link import Link  # imported here, because it is a subclass
 
         return Link(self)
 
-    def _parts(self) -> Sequence["Served"]:
+    def _parts(self) -> Sequence[Served]:
         """Return the members, each of which has its own endpoints."""
         return (self,)
 

@@ -202,9 +202,7 @@ class LoopMember(Served):
         except OSError as error:
             raise StartError(f"{self.name} cannot start: {error}") from error
 
-    async def _run(
-        self, create: Callable[[], "ServerMember"], previous: "ServerMember | None" = None
-    ) -> None:
+    async def _run(self, create: Callable[[], ServerMember], previous: ServerMember | None = None) -> None:
         """Start a member, and another one in place of each that has ended in order to join anew."""
         while True:
             if previous is not None:
@@ -224,7 +222,7 @@ class LoopMember(Served):
         hints.explain(self.endpoints, self)
         member.failed.add_done_callback(lambda _: self._after_failure(create, member))
 
-    def _after_failure(self, create: Callable[[], "ServerMember"], member: "ServerMember") -> None:
+    def _after_failure(self, create: Callable[[], ServerMember], member: ServerMember) -> None:
         """Close the ports of a failed member, because its answers could be wrong."""
         is_current = member is self._member and self._stopping is None
         if is_current and member.rejoins and self._closing is None:
@@ -294,7 +292,7 @@ class LoopMember(Served):
             self._remove_data()
 
 
-def _fail_after_removal(member: "ServerMember", _removed: object) -> None:
+def _fail_after_removal(member: ServerMember, _removed: object) -> None:
     """End a member that its cluster has removed, as its process would."""
     if not member.failed.done():
         member.failed.set_result(MemberDiedError("the member has been permanently removed from the cluster"))

@@ -60,7 +60,7 @@ class RunLog:
         try:
             fields = json.loads(line)
             level, text = _LEVELS[fields["level"]], str(fields["msg"])
-        except (ValueError, KeyError, TypeError):  # the name of a failpoint, or a traceback
+        except ValueError, KeyError, TypeError:  # the name of a failpoint, or a traceback
             level = logging.INFO if line.startswith("failpoint ") else logging.WARNING
             text, fields = line, {}
         summary = f"{text}: {fields['error']}" if "error" in fields else text

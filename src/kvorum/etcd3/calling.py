@@ -1,7 +1,5 @@
 """The part of a client below its methods: endpoints, the login, failover, and the exception for a status."""
 
-from __future__ import annotations
-
 import os
 import random
 import time

@@ -1,7 +1,5 @@
 """The clients, and what their methods return."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Literal, Protocol, TypeAlias, Unpack, overload

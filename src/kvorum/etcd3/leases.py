@@ -15,9 +15,7 @@ __all__ = ["Lease"]
 class Lease:
     """A lease. It expires ``ttl`` seconds after it was granted or last refreshed, and its keys with it."""
 
-    def __init__(
-        self, lease_id: int, ttl: int, etcd_client: "MultiEndpointEtcd3Client | None" = None
-    ) -> None:
+    def __init__(self, lease_id: int, ttl: int, etcd_client: MultiEndpointEtcd3Client | None = None) -> None:
         self.id = lease_id
         self.ttl = ttl
         self.etcd_client = cast("MultiEndpointEtcd3Client", etcd_client)

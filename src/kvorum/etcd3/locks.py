@@ -39,7 +39,7 @@ class Lock:
     """After an attempt to acquire the lock, the revision at which its present owner has got it."""
 
     def __init__(
-        self, name: Text, ttl: int = 60, etcd_client: "MultiEndpointEtcd3Client | None" = None
+        self, name: Text, ttl: int = 60, etcd_client: MultiEndpointEtcd3Client | None = None
     ) -> None:
         self.name = name
         self.ttl = ttl

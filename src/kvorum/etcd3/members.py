@@ -20,7 +20,7 @@ class Member:
         name: str,
         peer_urls: Sequence[str],
         client_urls: Sequence[str],
-        etcd_client: "MultiEndpointEtcd3Client | None" = None,
+        etcd_client: MultiEndpointEtcd3Client | None = None,
     ) -> None:
         self.id = id
         self.name = name
@@ -36,7 +36,7 @@ class Member:
         return f"Member({self.id}, {self.name!r}, {self.peer_urls}, {self.client_urls})"
 
     @property
-    def active_alarms(self) -> Iterator["Alarm"]:
+    def active_alarms(self) -> Iterator[Alarm]:
         """The result of ``list_alarms`` with this member's ID."""
         return self._etcd_client.list_alarms(member_id=self.id)
 

@@ -1,7 +1,5 @@
 """The comparisons and operations of a transaction. Programs reach them through ``client.transactions``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, Self, TypeAlias, TypeVar
 

@@ -1,7 +1,5 @@
 """The channel: it has the methods of ``grpc.Channel`` that stubs use, and calls through ``kvorum.client``."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -55,7 +55,7 @@ def lease_to_id(lease: AnyLease) -> int:
     return int(found)  # type: ignore[arg-type]
 
 
-def response_to_event_iterator(response_iterator: Iterable["WatchResponse"]) -> Iterator["Event"]:
+def response_to_event_iterator(response_iterator: Iterable[WatchResponse]) -> Iterator[Event]:
     """Yield the events of each response."""
     for response in response_iterator:
         yield from response.events

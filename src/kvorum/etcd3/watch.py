@@ -1,7 +1,5 @@
 """Watches with callbacks. Each is a watch of ``kvorum.client``, so it resumes after a lost connection."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import itertools

@@ -6,8 +6,6 @@ in use. Source: etcd ``server/auth/store.go`` (NewTokenProvider), ``jwt.go``, ``
 files only at the start.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -93,7 +93,7 @@ class CallRecord:
         self.revision = 0
 
     def pass_end(
-        self, interceptors: "tuple[Interceptor, ...]", code: int, error: str, response: list[bytes], size: int
+        self, interceptors: tuple[Interceptor, ...], code: int, error: str, response: list[bytes], size: int
     ) -> None:
         """Record the result, and show it to the interceptors."""
         self.code, self.error, self.response, self.response_bytes = code, error, response, size
@@ -101,7 +101,7 @@ class CallRecord:
             interceptor.end(self)
         self.response = NO_RESPONSE
 
-    def pass_late_end(self, chain: "Chain", code: int, error: str, response: list[bytes], size: int) -> None:
+    def pass_late_end(self, chain: Chain, code: int, error: str, response: list[bytes], size: int) -> None:
         """Record the result of a call that was cancelled before, and show it to the interceptors."""
         self.code, self.error, self.response, self.response_bytes = code, error, response, size
         for interceptor in chain.all:
@@ -117,11 +117,11 @@ class Interceptor:
     sees_every_end: ClassVar[bool] = False
     """Whether ``begin`` and ``end`` are also called for ordinary calls."""
 
-    def for_method(self, path: str, is_stream: bool) -> "Interceptor | None":
+    def for_method(self, path: str, is_stream: bool) -> Interceptor | None:
         """Return the interceptor for a gRPC method, or None if it has nothing to do. This is asked once."""
         return self
 
-    def for_route(self, path: str) -> "Interceptor | None":
+    def for_route(self, path: str) -> Interceptor | None:
         """Return the same for an HTTP route."""
         return None
 

@@ -138,7 +138,7 @@ def raise_descriptor_limit() -> None:
     if soft != hard:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             pass  # some systems report an unlimited hard limit and refuse it
 
 

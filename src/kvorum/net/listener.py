@@ -89,7 +89,7 @@ class Listener:
         handshake_seconds: float = limits.TLS_HANDSHAKE_SECONDS,
         reuse_port: bool = False,
         only_grpc: bool = False,
-        overflow: "Listener | None" = None,
+        overflow: Listener | None = None,
         refusals: Refusals | None = None,
     ) -> None:
         """Create a listener without sockets.
@@ -277,7 +277,7 @@ class Listener:
         for one in self._sockets:
             loop.remove_reader(one.socket.fileno())
 
-    def _accept(self, one: "ListeningSocket") -> None:
+    def _accept(self, one: ListeningSocket) -> None:
         """Accept the connections that wait on one socket, within the bounds."""
         if self._is_diverted:
             self._accept_for_overflow(one)
@@ -299,7 +299,7 @@ class Listener:
     def _has_room(self) -> bool:
         return self._bound.has_room(for_peers=self._for_peers)
 
-    def _accept_beyond_limit(self, one: "ListeningSocket") -> None:
+    def _accept_beyond_limit(self, one: ListeningSocket) -> None:
         """Make room for a connection, let it wait, or pass it to the overflow."""
         now = asyncio.get_running_loop().time()
         if self._full_since is None:
@@ -318,7 +318,7 @@ class Listener:
         else:
             self._accept_for_overflow(one)
 
-    def _accept_for_overflow(self, one: "ListeningSocket") -> None:
+    def _accept_for_overflow(self, one: ListeningSocket) -> None:
         """Accept one connection in each turn of the loop, so that a probe is read before any is dropped."""
         if self._overflow is not None and self._overflow._has_room():
             can_wait = not one.secure and self._has_room()  # it may first speak when the member has started
@@ -326,7 +326,7 @@ class Listener:
         elif self._overflow is None or not self._overflow._bound.make_room():
             self._pause_accepting(_OVERFLOW_PAUSE_SECONDS)
 
-    def _accept_one(self, one: "ListeningSocket", receiver: "Listener") -> bool:
+    def _accept_one(self, one: ListeningSocket, receiver: Listener) -> bool:
         """Accept a connection for this listener or its overflow. Returns whether another may follow."""
         try:
             accepted, _ = one.socket.accept()
@@ -345,7 +345,7 @@ class Listener:
         receiver._set_up(accepted, one)
         return True
 
-    def _set_up(self, accepted: socket.socket, one: "ListeningSocket") -> None:
+    def _set_up(self, accepted: socket.socket, one: ListeningSocket) -> None:
         handshake_queue = self._handshake_queue if one.secure else None
         accepted.setblocking(False)
         loop = asyncio.get_running_loop()
@@ -374,7 +374,7 @@ class Listener:
         with suppress(OSError), handing_over(accepted):
             await loop.connect_accepted_socket(lambda: first, accepted)
 
-    def _first_bytes(self) -> "ProtocolDetector":
+    def _first_bytes(self) -> ProtocolDetector:
         return ProtocolDetector(self, asyncio.get_running_loop())
 
     def _pause_accepting(self, seconds: float) -> None:
@@ -388,7 +388,7 @@ class Listener:
 
     # --- what connections call ------------------------------------------------------------------------------
 
-    def wait_for_first_bytes(self, connection: "ProtocolDetector") -> None:
+    def wait_for_first_bytes(self, connection: ProtocolDetector) -> None:
         """Register a connection whose protocol is unknown. If there are too many, the oldest is dropped."""
         self.transport_ready(connection)
         if not self.is_accepting:
@@ -399,7 +399,7 @@ class Listener:
             count_closed("open_files")
             next(iter(self._silent)).evict()
 
-    def serving(self) -> "Listener":
+    def serving(self) -> Listener:
         """Return who serves a connection that speaks now, which may be long after it was accepted."""
         port = self._overflow_of
         if port is None:
@@ -411,12 +411,12 @@ class Listener:
         count_closed("open_files")
         return self
 
-    def transport_ready(self, connection: "ProtocolDetector | PendingHandshake") -> None:
+    def transport_ready(self, connection: ProtocolDetector | PendingHandshake) -> None:
         """Stop counting a connection in ``_connecting``, because its transport exists."""
         if connection.setting_up is not None:
             self._connecting.discard(connection.setting_up)
 
-    def protocol_chosen(self, connection: "ProtocolDetector") -> None:
+    def protocol_chosen(self, connection: ProtocolDetector) -> None:
         """Remove a connection that has chosen its protocol or was lost."""
         self._silent.pop(connection, None)
 

@@ -160,7 +160,7 @@ def listen_tcp(host: str, port: str, *, reuse_port: bool = False, only_ipv4: boo
         raise ListenError(f"listen tcp: address {port}: invalid port")
     try:
         found = socket.getaddrinfo(host or None, port or 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-    except (socket.gaierror, UnicodeError):
+    except socket.gaierror, UnicodeError:
         raise ListenError(f"listen tcp: lookup {host}: no such host") from None
     family, _, _, _, address = next((one for one in found if one[0] == socket.AF_INET), found[0])
     label = join_host_port(str(address[0]), int(address[1])) if host else f":{port}"

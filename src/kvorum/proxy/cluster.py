@@ -93,7 +93,7 @@ async def fetch_members(client: HttpClient, peer_urls: Sequence[str]) -> tuple[l
             members: list[dict[str, Any]] = json.loads(answer.body) if answer.status == 200 else []
             clients = sorted(str(one) for member in members for one in member.get("clientURLs") or ())
             peers = sorted(str(one) for member in members for one in member.get("peerURLs") or ())
-        except (OSError, ValueError, AttributeError, TypeError, RecursionError):
+        except OSError, ValueError, AttributeError, TypeError, RecursionError:
             continue
         if peers:
             return clients, peers

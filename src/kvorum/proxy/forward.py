@@ -264,7 +264,7 @@ def _cause(body: bytes) -> str:
     try:
         error = json.loads(body)
         return str(error.get("cause") or error.get("message"))
-    except (ValueError, AttributeError, RecursionError):
+    except ValueError, AttributeError, RecursionError:
         return ""
 
 
@@ -285,7 +285,7 @@ def _index_after(line: bytes, index: int) -> int:
     """Return the index after an event."""
     try:
         return int(json.loads(line)["node"]["modifiedIndex"]) + 1
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return index
 
 

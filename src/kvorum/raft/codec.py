@@ -390,7 +390,7 @@ def _read_field(data: bytes, at: int) -> tuple[int, int, int, int]:
             value, at = read_varint(data, at)
         else:
             value = _FIXED_BYTES[wire_type]
-    except (IndexError, KeyError):
+    except IndexError, KeyError:
         raise CodecError("not a Raft message: a malformed varint or wire type") from None
     end = at if wire_type == _VARINT else at + value
     if end > len(data) or not 0 < field < 1 << 29:

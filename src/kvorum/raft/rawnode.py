@@ -248,7 +248,7 @@ class RawNode:
         self._self_votes: list[Message] = []
 
     @classmethod
-    def bootstrap(cls, config: RaftConfig, peers: Sequence[tuple[int, bytes]]) -> "RawNode":
+    def bootstrap(cls, config: RaftConfig, peers: Sequence[tuple[int, bytes]]) -> RawNode:
         """Create a member of a new cluster, with a committed AddNode entry for each peer ``(id, context)``.
 
         All members must start with the same log, so ``peers`` must be identical everywhere, including its

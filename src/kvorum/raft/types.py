@@ -221,7 +221,7 @@ class ConfChangeV2:
         """Return whether Raft leaves the joint configuration automatically."""
         return self.transition != TRANSITION_JOINT_EXPLICIT
 
-    def as_v2(self) -> "ConfChangeV2":
+    def as_v2(self) -> ConfChangeV2:
         """Return the change itself."""
         return self
 
@@ -310,7 +310,7 @@ class Message:
     def __hash__(self) -> int:
         return hash((self.type, self.to, self.from_, self.term, self.index))
 
-    def is_like_response(self, other: "Message") -> bool:
+    def is_like_response(self, other: Message) -> bool:
         """Return whether both acknowledge, or both reject, appends of one leader. Then one is enough."""
         is_same_leader = self.to == other.to and self.term == other.term
         return self.type == other.type == MSG_APP_RESP and is_same_leader and self.reject == other.reject

@@ -41,7 +41,7 @@ _scans_all = True
 """Whether the next full collection scans all objects."""
 _left = 0
 """The number of memory blocks in use after the last such collection."""
-_freezers: Final[WeakSet["Freezer"]] = WeakSet()
+_freezers: Final[WeakSet[Freezer]] = WeakSet()
 """The freezers of all large work that has not ended."""
 
 

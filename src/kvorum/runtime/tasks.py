@@ -117,6 +117,6 @@ async def _checkpoint_after(awaited: object, lane: Lane, owner: object) -> None:
 
 
 @coroutine
-def _suspend(awaited: object) -> Generator[object, None, None]:
+def _suspend(awaited: object) -> Generator[object]:
     """Pass to the task what a coroutine has yielded: a future, or None for one turn of the loop."""
     yield awaited

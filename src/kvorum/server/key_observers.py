@@ -35,7 +35,7 @@ class KeyObserver:
     __slots__ = ("group", "is_prefix", "key", "on_change")
 
     def __init__(
-        self, key: bytes, is_prefix: bool, on_change: OnChange, group: "dict[KeyObserver, None]"
+        self, key: bytes, is_prefix: bool, on_change: OnChange, group: dict[KeyObserver, None]
     ) -> None:
         self.group: dict[KeyObserver, None] | None = group
         """All observers of the same key or prefix. None after the removal."""

@@ -170,7 +170,7 @@ def _decode_header(header: bytes, number: int, body: bytes) -> tuple[bytes, int,
         end += 1
     try:
         decode_identity(header[end:])
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return None
     return header[:end], number, body, header[end:]
 

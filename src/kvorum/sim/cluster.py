@@ -279,7 +279,7 @@ class SimulatedCluster:
         self.on_crash(member)
 
 
-def _check(task: "asyncio.Task[object]") -> None:
+def _check(task: asyncio.Task[object]) -> None:
     if not task.cancelled():
         task.result()
 

@@ -92,7 +92,7 @@ class SimulatedMember:
     """One member over all its starts. ``running`` is None while it is down."""
 
     def __init__(
-        self, cluster: "SimulatedCluster", name: str, config: Config, machine: SimulatedMachine
+        self, cluster: SimulatedCluster, name: str, config: Config, machine: SimulatedMachine
     ) -> None:
         self.name: Final = name
         self.config = config

@@ -141,7 +141,7 @@ class MessagePeers:
         open_store: Callable[[str], Store],
         log: Logger,
         process: Process,
-        network: "Network",
+        network: Network,
     ) -> None:
         """``open_store`` opens a database in the same way as the member's own."""
         directory, raft = str(config.snap_path), parts.raft
@@ -211,7 +211,7 @@ class MessagePeers:
             snapshot.close()
             whole = encode_message(with_snapshot(message, snapshot.snapshot))
             has_arrived = await network.send_snapshot(self._process, message, whole, pieces)
-        except (OSError, ValueError, BackendError):  # a BackendError ends the member with its next entry
+        except OSError, ValueError, BackendError:  # a BackendError ends the member with its next entry
             has_arrived = False
         if not has_arrived:
             driver.node.ready.run_or_stop_member(lambda: driver.unreachable(message.to))
@@ -222,7 +222,7 @@ class MessagePeers:
         try:
             message = decode_message(whole)
             await self.peering.receive_snapshot(message, _each(pieces), is_direct(message))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
         return True
 

@@ -143,7 +143,7 @@ class Run:
         if self._main is not None:
             self._main.cancel()
 
-    _main: "asyncio.Task[None] | None" = None
+    _main: asyncio.Task[None] | None = None
 
     async def _guarded(self) -> None:
         self.cluster.trace.note(f"seed {self._seed}: {self._profile}")
@@ -185,7 +185,7 @@ class Run:
     def _client(self, name: str, **options: Any) -> SimulatedClient:
         return SimulatedClient(self.cluster, name, random.Random(self._dice.random()), **options)
 
-    _tasks: Sequence["asyncio.Task[None]"] = ()
+    _tasks: Sequence[asyncio.Task[None]] = ()
 
     async def _report_errors(self, work: Coroutine[Any, Any, None]) -> None:
         try:

@@ -70,7 +70,7 @@ class ObservedIds(RequestIdGenerator):
 class Call(UnaryCall):
     """A unary call that passes its response to a simulated client: one, or none after a cancellation."""
 
-    ids: "ObservedIds"
+    ids: ObservedIds
 
     def __init__(
         self, method: str, token: str, connection: CallConnection, answer: Answer, operation: int = 0

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple, final
 from kvorum.base.presence import exists
 from kvorum.storage.layout import CONVERTED_SUFFIX, DATABASE_FILE
 
-_guarded: Final[dict["OwnDirectory", None]] = {}
+_guarded: Final[dict[OwnDirectory, None]] = {}
 
 
 class Location(Enum):
@@ -92,7 +92,7 @@ class _OpenFolder:
             ]
             files = [os.path.join(self._text, name) for name in names]
             causes = (_lack_of_access(self._text, os.X_OK), *map(_lack_of_access, files))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return ""  # a deletion has its own report
         except OSError as error:
             is_of_process = error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
@@ -102,7 +102,7 @@ class _OpenFolder:
     def _is_at(self, path: str) -> bool:
         try:
             return os.path.samestat(os.fstat(self._handle), os.stat(path))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
 
     def _has_files(self) -> bool:

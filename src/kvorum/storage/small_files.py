@@ -21,7 +21,7 @@ def read_bytes(disk: Disk, path: Path) -> bytes | None:
     """Return the content of a file, or None if it does not exist. Raises OSError."""
     try:
         handle = disk.open(str(path))
-    except (FileNotFoundError, NotADirectoryError):  # ``exists`` would also hide an I/O error
+    except FileNotFoundError, NotADirectoryError:  # ``exists`` would also hide an I/O error
         return None
     try:
         return disk.pread(handle, _MAX_BYTES, 0)

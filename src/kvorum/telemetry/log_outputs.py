@@ -162,7 +162,7 @@ class RotationConfig:
     """Compress rotated files with gzip."""
 
     @classmethod
-    def parse(cls, text: str) -> "RotationConfig":
+    def parse(cls, text: str) -> RotationConfig:
         """Parse the flag's JSON. Raises ValueError with the reason."""
         try:
             data = json.loads(text)

@@ -212,13 +212,13 @@ class Logger:
         """Return whether a line of this level would be written, to avoid computing fields in vain."""
         return level >= self._sink.level
 
-    def named(self, name: str) -> "Logger":
+    def named(self, name: str) -> Logger:
         """Return a logger whose lines carry ``"logger": name`` (joined by dots, as etcd's ``raft``)."""
         child = self._derive()
         child._name = f"{self._name}.{name}" if self._name else name
         return child
 
-    def with_fields(self, mapping: Fields | None = None, /, **fields: object) -> "Logger":
+    def with_fields(self, mapping: Fields | None = None, /, **fields: object) -> Logger:
         """Return a logger that adds these fields to every line."""
         child = self._derive()
         child._fields = {**self._fields, **_named_fields(mapping, fields)}
@@ -267,7 +267,7 @@ class Logger:
         if self._sink.level <= level:
             self._write(level, message, mapping, fields, caller)
 
-    def _derive(self) -> "Logger":
+    def _derive(self) -> Logger:
         child = Logger.__new__(Logger)
         child._sink, child._name, child._fields = self._sink, self._name, self._fields
         return child

@@ -1,7 +1,5 @@
 """Fixtures for tests that need etcd. pytest loads this module in every run, so it imports nothing large."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from importlib.machinery import ModuleSpec, PathFinder

@@ -98,7 +98,7 @@ class Shared(Generic[S]):
             if served.endpoints != self._endpoints:
                 return False  # a member with port 0 was restarted
             return self._portal.run(self._remove_data(served, _leader(served).endpoint))
-        except (EtcdError, StartError, TimeoutError, ValueError):  # the last: a failpoint stays set
+        except EtcdError, StartError, TimeoutError, ValueError:  # the last: a failpoint stays set
             return False
 
     async def _remove_data(self, served: S, leader: str) -> bool:

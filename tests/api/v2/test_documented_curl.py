@@ -41,7 +41,7 @@ class Shell:
         )
         return json.loads(done.stdout)
 
-    def begin(self, line: str) -> "Waiting":
+    def begin(self, line: str) -> Waiting:
         """Start a command that waits. Returns when the server has its watcher."""
         before = self._watchers()
         waiting = Waiting([*self.words(line), "--max-time", f"{WAIT_SECONDS:g}"])

@@ -29,7 +29,7 @@ Line = list[str]
 class Running:
     """A running example, and its output so far."""
 
-    def __init__(self, said: "Said", words: list[str]) -> None:
+    def __init__(self, said: Said, words: list[str]) -> None:
         self.lines: Final[list[Line]] = []
         self.has_ended = False
         self._said = said

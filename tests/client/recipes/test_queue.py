@@ -123,7 +123,7 @@ async def test_items_of_failing_workers_are_processed_again(*clients: AsyncClien
                         failed[name] += 1
                         raise InterruptedError
                     done[name] += 1
-            except (InterruptedError, TimeoutError):
+            except InterruptedError, TimeoutError:
                 continue
 
     for number in range(30):

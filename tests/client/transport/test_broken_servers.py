@@ -146,7 +146,7 @@ def test_a_short_lease_survives_a_member_that_hangs(monkeypatch: pytest.MonkeyPa
     asyncio.run(run())
 
 
-def with_new_password(logins: "asyncio.Queue[float]") -> Callable[[Served, int, str], None]:
+def with_new_password(logins: asyncio.Queue[float]) -> Callable[[Served, int, str], None]:
     """Grant a lease and accept a put. Refuse its renewals, and all logins after the first one.
 
     ``logins`` gets the time of each login.

@@ -121,7 +121,7 @@ class FakeMember:
         self.refuse_database: Exception | None = None
         self.removal_reports = 0
 
-    async def __aenter__(self) -> "FakeMember":
+    async def __aenter__(self) -> FakeMember:
         self.transport.install(self.http)
         self._listener.start()
         return self

@@ -15,7 +15,7 @@ class Tap:
         self.port = 0
         self.answers: Final[dict[str, bytearray]] = {}
 
-    async def __aenter__(self) -> "Tap":
+    async def __aenter__(self) -> Tap:
         self._server = await asyncio.start_server(self._connected, "127.0.0.1", 0)
         self.port = self._server.sockets[0].getsockname()[1]
         return self
@@ -33,7 +33,7 @@ class Tap:
         self._tasks.add(task)
         try:
             await self._forward(reader, writer)
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             pass
         finally:
             self._tasks.discard(task)

@@ -33,7 +33,7 @@ async def peer_that(talk: Talk) -> AsyncIterator[tuple[str, list[str]]]:
         try:
             lines.append((await reader.readuntil(b"\r\n\r\n")).partition(b"\r\n")[0].decode())
             await talk(reader, writer)
-        except (OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
+        except OSError, asyncio.IncompleteReadError, asyncio.CancelledError:
             pass
         finally:
             tasks.discard(task)

@@ -79,7 +79,7 @@ def ask(port: int, method: str, path: str, headers: dict[str, str], body: bytes 
         response = connection.getresponse()
         seen = tuple((name, response.getheader(name) or "") for name in COMPARED)
         return Answer(response.status, _body(response), seen)
-    except (http.client.RemoteDisconnected, ConnectionError):
+    except http.client.RemoteDisconnected, ConnectionError:
         return Answer(0, b"", ())
     finally:
         connection.close()

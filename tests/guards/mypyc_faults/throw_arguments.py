@@ -5,7 +5,7 @@ from typing import Any
 
 
 class Inner:
-    def __iter__(self) -> "Inner":
+    def __iter__(self) -> Inner:
         return self
 
     def __next__(self) -> object:
@@ -15,7 +15,7 @@ class Inner:
         return len(arguments)
 
 
-def outer(inner: Any) -> Generator[int, None, None]:
+def outer(inner: Any) -> Generator[int]:
     yield from inner
 
 

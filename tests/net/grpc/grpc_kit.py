@@ -255,7 +255,7 @@ def prefixed(message: bytes, flag: int = 0) -> bytes:
 class RawClient:
     """h2 over a blocking socket, which sends any request that a test needs."""
 
-    def __init__(self, server: "Running | int") -> None:
+    def __init__(self, server: Running | int) -> None:
         """``server``: a server of this module, or the port of any other on this machine."""
         port = server if isinstance(server, int) else server.port
         self.socket = socket.create_connection(("127.0.0.1", port), SECONDS)
@@ -271,7 +271,7 @@ class RawClient:
         self.closed = False
         self.flush()
 
-    def __enter__(self) -> "RawClient":
+    def __enter__(self) -> RawClient:
         return self
 
     def __exit__(self, *_: object) -> None:

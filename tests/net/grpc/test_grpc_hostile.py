@@ -66,7 +66,7 @@ class Bare:
         if greet:
             self.socket.sendall(frames.CLIENT_PREFACE + (settings or frames.settings_frame({})))
 
-    def __enter__(self) -> "Bare":
+    def __enter__(self) -> Bare:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -250,7 +250,7 @@ def test_a_head_that_is_too_large(server: Serving, head: bytes, piece: int) -> N
         try:
             for at in range(0, len(head), piece):
                 client.sendall(head[at : at + piece])
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             pass
         assert read_all(client).startswith(b"HTTP/1.1 431 Request Header Fields Too Large\r\n")
     assert_serves(server)
@@ -269,7 +269,7 @@ def test_a_body_that_is_too_large(server: Serving, request_bytes: bytes) -> None
     with server.connect() as client:
         try:
             client.sendall(request_bytes)
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             pass
         assert read_all(client).startswith(b"HTTP/1.1 413 ")
     assert_serves(server)
@@ -305,7 +305,7 @@ def test_unfinished_bodies_are_bounded_together(server: Serving) -> None:
             client.sendall(
                 b"POST /body HTTP/1.1\r\nHost: x\r\nContent-Length: 900000\r\n\r\n" + b"x" * 300_000
             )
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             pass
     assert read_all(clients[0]) == b""
     for client in clients:
@@ -435,7 +435,7 @@ def test_no_answers_are_made_for_a_client_that_does_not_read(server: Serving) ->
         client.settimeout(5)
         try:
             client.sendall(request * 5000)  # half a gigabyte of answers
-        except (TimeoutError, ConnectionResetError, BrokenPipeError):
+        except TimeoutError, ConnectionResetError, BrokenPipeError:
             pass
         connections = cast("dict[HttpConnection, None]", server.http.connections)
         buffered = server.thread.call(

@@ -93,7 +93,7 @@ class RecordedStream(Stream):
 
     __slots__ = ("recorder",)
 
-    def __init__(self, recorder: "Recorder", stream_id: int, request: Request, send_window: int) -> None:
+    def __init__(self, recorder: Recorder, stream_id: int, request: Request, send_window: int) -> None:
         super().__init__(stream_id, request, send_window)
         self.recorder = recorder
 

@@ -78,7 +78,7 @@ class Honest:
                 except Exception as error:
                     self.failures.append(str(error))
 
-    def __enter__(self) -> "Honest":
+    def __enter__(self) -> Honest:
         self._thread.start()
         return self
 

@@ -142,7 +142,7 @@ def knock(port: int, context: ssl.SSLContext) -> tuple[bool, str]:
         with context.wrap_socket(raw, server_hostname="127.0.0.1") as connection.sock:
             connection.request("GET", "/version")
             return connection.getresponse().status == 200, f"{host}:{own}"
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False, f"{host}:{own}"
 
 

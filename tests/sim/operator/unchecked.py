@@ -22,7 +22,7 @@ class UncheckedRaft(StormRaftChecker):
 
     started = durable = syncs_database = installed = configured = _ignore
 
-    def check(self, member: "SimulatedMember") -> None:
+    def check(self, member: SimulatedMember) -> None:
         """Count a step, and note a new leader."""
         self.steps += 1
         raft = None if member.running is None else member.running.parts.raft
@@ -30,7 +30,7 @@ class UncheckedRaft(StormRaftChecker):
             self.leaders[raft.term] = member.id
             self._trace.note(f"{member.name} leads term {raft.term}")
 
-    def sent(self, _member: "SimulatedMember", _message: "Message") -> None:
+    def sent(self, _member: SimulatedMember, _message: Message) -> None:
         """Count a message."""
         self.messages += 1
 
@@ -46,7 +46,7 @@ class UncheckedRepairs(RepairChecker):
     started = _ignore
     _has_forced = False
 
-    def opens(self, member: "StormMember", *, is_forced: bool, **_options: object) -> None:
+    def opens(self, member: StormMember, *, is_forced: bool, **_options: object) -> None:
         """Check that a member opens its own files, and forces them if it has the flag."""
         self._has_forced |= is_forced
         if member.volume.hidden is not None:
@@ -55,6 +55,6 @@ class UncheckedRepairs(RepairChecker):
         if member.self_repair is not None and member.self_repair.has_force_flag and not self._has_forced:
             raise ViolationError("force-ignored", f"{member.name} neither obeys nor refuses a forced start")
 
-    def is_harmed(self, _member: "StormMember") -> bool:
+    def is_harmed(self, _member: StormMember) -> bool:
         """Return True, so that any member may refuse to start. It must still serve in the end."""
         return True

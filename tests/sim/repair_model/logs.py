@@ -55,7 +55,7 @@ class ModelLog:
         """Whether it begins with a restore."""
         return bool(self.items) and self.items[0].kind == "restore"
 
-    def begins_with(self, other: "ModelLog") -> bool:
+    def begins_with(self, other: ModelLog) -> bool:
         """Return whether it has all entries of another log."""
         return len(other) <= len(self) and self.prefixes[len(other)] is other
 
@@ -63,7 +63,7 @@ class ModelLog:
         """Return whether more than half of its voters have one of these IDs."""
         return 2 * len(self.voters & ids) > len(self.voters)
 
-    def plus(self, item: Item) -> "ModelLog":
+    def plus(self, item: Item) -> ModelLog:
         """Return the log with one more entry."""
         if (log := self._longer.get(item)) is None:
             log = self._longer[item] = ModelLog()

@@ -85,7 +85,7 @@ class ModelHost(NamedTuple):
     """The role that it has last asked for."""
     repairs: bool = True
     """Whether it has ``--auto-repair``."""
-    earlier: tuple["ModelHost", ...] = ()
+    earlier: tuple[ModelHost, ...] = ()
     """While it is empty and lacks that flag, each peer as it was at its last response."""
 
     @property
@@ -98,7 +98,7 @@ class ModelHost(NamedTuple):
             return self.place + (14 if self.token else 1), cluster_id
         return self.place + 1, 1
 
-    def vacated(self) -> "ModelHost":
+    def vacated(self) -> ModelHost:
         """Return the address without a host."""
         return ModelHost(self.place, repairs=self.repairs)
 
@@ -122,7 +122,7 @@ class ModelHost(NamedTuple):
         """Whether it is not meant to be a member of the cluster."""
         return self.is_clone or self.is_separate
 
-    def reaches(self, peer: "ModelHost") -> bool:
+    def reaches(self, peer: ModelHost) -> bool:
         """Return whether the network connects it to another host."""
         return not (
             self.is_cut_off
@@ -131,7 +131,7 @@ class ModelHost(NamedTuple):
             or peer.broken_links >> self.place & 1
         )
 
-    def storing(self, **fields: Any) -> "ModelHost":
+    def storing(self, **fields: Any) -> ModelHost:
         """Return the host with some fields of its directory changed."""
         return self._replace(disk=self.disk._replace(**fields))
 
@@ -186,7 +186,7 @@ class ModelWorld(NamedTuple):
         """The host for a copy or a replacement."""
         return self.hosts[-1]
 
-    def put(self, host: ModelHost) -> "ModelWorld":
+    def put(self, host: ModelHost) -> ModelWorld:
         """Return the state with one host changed."""
         hosts = list(self.hosts)
         hosts[host.place] = host
@@ -205,7 +205,7 @@ class ModelWorld(NamedTuple):
         covers = [host.cover for host in self.hosts if host.cover]
         return [host.disk for host in self.hosts] + [step.disk for step in self.to_do] + covers
 
-    def stopped(self, host: ModelHost, state: DataState | None = None) -> "ModelWorld":
+    def stopped(self, host: ModelHost, state: DataState | None = None) -> ModelWorld:
         """Return the state with a host whose process has ended, and is unknown to all gates."""
         bit = 1 << host.place
         hosts = [

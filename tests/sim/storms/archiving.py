@@ -52,7 +52,7 @@ _SEARCHES: Final = 20
 class SimulatedArchive:
     """The archive of one run."""
 
-    def __init__(self, cluster: "StormCluster", dice: random.Random) -> None:
+    def __init__(self, cluster: StormCluster, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
         self.store: Final = SimulatedStore(dice, self._check_removal)
@@ -66,10 +66,10 @@ class SimulatedArchive:
 
     # --- the members --------------------------------------------------------------------------------------
 
-    def _wall_seconds(self, member: "StormMember") -> float:
+    def _wall_seconds(self, member: StormMember) -> float:
         return member.machine.wall_seconds() + self._clock_errors.get(member.name, 0.0)
 
-    def attach(self, member: "StormMember", running: "Running") -> None:
+    def attach(self, member: StormMember, running: Running) -> None:
         """Give a member its archiver, before its node starts."""
         loop = self._cluster.loop
         clock = WallClock(silent_log(), lambda: self._wall_seconds(member), lambda: loop.now)
@@ -100,11 +100,11 @@ class SimulatedArchive:
 
         running.process.create_task(run())
 
-    async def stop(self, member: "StormMember") -> None:
+    async def stop(self, member: StormMember) -> None:
         """Stop a member's archiver in order."""
         await self._archivers[member.name].stop()
 
-    def wrote_log(self, member: "StormMember") -> None:
+    def wrote_log(self, member: StormMember) -> None:
         """Record the time of a member's log file. The member has ended, and may have written to the last."""
         self._written_ms[member.name] = max(1, int(1000 * self._wall_seconds(member)))
 

@@ -47,9 +47,9 @@ class StormMember(SimulatedMember):
     """One member of a storm over all its starts. A repair changes its ``id``."""
 
     machine: StormMachine
-    _cluster: "StormCluster"
+    _cluster: StormCluster
 
-    def __init__(self, cluster: "StormCluster", name: str, config: Config, machine: StormMachine) -> None:
+    def __init__(self, cluster: StormCluster, name: str, config: Config, machine: StormMachine) -> None:
         super().__init__(cluster, name, config, machine)
         self.volume: Final = Volume(machine, config)
         self.self_repair: SimulatedRepair | None = None

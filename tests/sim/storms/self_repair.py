@@ -61,7 +61,7 @@ def failpoints(hit: Callable[[str], None]) -> Iterator[None]:
 class _TraceOutput:
     """Copies the log of self-repair to the trace, without the paths that differ between runs."""
 
-    def __init__(self, cluster: "StormCluster", member: "StormMember") -> None:
+    def __init__(self, cluster: StormCluster, member: StormMember) -> None:
         self._cluster: Final = cluster
         self._member: Final = member
 
@@ -82,7 +82,7 @@ class SimulatedRepair:
     """Self-repair in one process. Create it inside that process."""
 
     def __init__(
-        self, cluster: "StormCluster", member: "StormMember", process: Process, machine: Machine
+        self, cluster: StormCluster, member: StormMember, process: Process, machine: Machine
     ) -> None:
         self._cluster: Final = cluster
         self._member: Final = member
@@ -172,7 +172,7 @@ class SimulatedRepair:
             self._unused.store.backend.abandon()
             self._unused.lock.release()
 
-    def attach(self, running: "Running") -> None:
+    def attach(self, running: Running) -> None:
         """Prepare a node that has not started yet."""
         peers, parts, machine = running.peers, running.parts, self._member.machine
         assert isinstance(peers, StreamPeers), "self-repair needs connections"
@@ -192,7 +192,7 @@ class SimulatedRepair:
         )
         self._scrubber.install(self.http)
 
-    def begin(self, running: "Running") -> None:
+    def begin(self, running: Running) -> None:
         """Begin beside a node that has started."""
         assert isinstance(running.peers, StreamPeers), "self-repair needs connections"
         assert self._scrubber is not None, "attached before"

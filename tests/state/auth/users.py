@@ -95,7 +95,7 @@ class Users:
         """Close the connection."""
         self._client.close()
 
-    def at(self, endpoint: str) -> "Users":
+    def at(self, endpoint: str) -> Users:
         """Return the same users, already logged in, at another member."""
         other = Users(endpoint)
         for name, known in self._known.items():

@@ -105,10 +105,10 @@ class Model:
             crc = crc32c(change.kv, crc32c(name, crc))
         return crc
 
-    def clone(self) -> "Model":
+    def clone(self) -> Model:
         return copy.copy(self)._own()
 
-    def _own(self) -> "Model":
+    def _own(self) -> Model:
         self.states = list(self.states)
         self.log = list(self.log)
         self.pending = list(self.pending)

@@ -24,7 +24,7 @@ from tests.storage.wal.logs import METADATA, VOTE, create, entry
 pytestmark = pytest.mark.libraries
 
 
-def flush_in_thread(writer: WalWriter, wal: Wal, entries: list[Entry]) -> "asyncio.Future[float]":
+def flush_in_thread(writer: WalWriter, wal: Wal, entries: list[Entry]) -> asyncio.Future[float]:
     loop = asyncio.get_running_loop()
     future: asyncio.Future[float] = loop.create_future()
 

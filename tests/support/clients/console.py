@@ -98,7 +98,7 @@ class Console(ServedConsole):
         assert address, self.process.communicate()[1]
         super().__init__(address)
 
-    def __enter__(self) -> "Console":
+    def __enter__(self) -> Console:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -154,7 +154,7 @@ class Load:
         ]
 
     @contextmanager
-    def running(self, pause_seconds: float = 0.005) -> Iterator["Load"]:
+    def running(self, pause_seconds: float = 0.005) -> Iterator[Load]:
         """Run the workers during the block."""
         stop = threading.Event()
         threads = [threading.Thread(target=worker.run, args=(stop, pause_seconds)) for worker in self.workers]

@@ -72,7 +72,7 @@ class Bidi(Generic[R]):
             return
         raise AssertionError(f"expected {error.message!r}, got {answer}")
 
-    def __enter__(self) -> "Bidi[R]":
+    def __enter__(self) -> Bidi[R]:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -86,7 +86,7 @@ class WatchCall(Bidi[pb.WatchResponse]):
     def __init__(self, client: Client, **options: Any) -> None:
         super().__init__(client, "etcdserverpb.Watch/Watch", pb.WatchResponse, **options)
 
-    def __enter__(self) -> "WatchCall":
+    def __enter__(self) -> WatchCall:
         return self
 
     def ask(self, key: bytes, range_end: bytes = b"", **fields: Any) -> None:
@@ -135,7 +135,7 @@ class KeepAliveCall(Bidi[pb.LeaseKeepAliveResponse]):
     def __init__(self, client: Client, **options: Any) -> None:
         super().__init__(client, "etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, **options)
 
-    def __enter__(self) -> "KeepAliveCall":
+    def __enter__(self) -> KeepAliveCall:
         return self
 
     def renew(self, *lease_ids: int) -> list[pb.LeaseKeepAliveResponse]:

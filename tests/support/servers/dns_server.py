@@ -86,7 +86,7 @@ class DnsServer:
         self._process: subprocess.Popen[str] | None = None
         self.address = ""
 
-    def __enter__(self) -> "DnsServer":
+    def __enter__(self) -> DnsServer:
         process = self._process = subprocess.Popen(
             [sys.executable, "-m", "tests.support.servers.dns_server", json.dumps(self._zone)],
             stdin=subprocess.PIPE,

@@ -21,7 +21,7 @@ def test_only_renewals_of_leases_that_the_entries_change_wait_for_them() -> None
     async def grant(client: AsyncClient, lease: int) -> None:
         await client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=60), pb.LeaseGrantResponse)
 
-    def renew(member: embed.Member, lease: int) -> "asyncio.Future[int]":
+    def renew(member: embed.Member, lease: int) -> asyncio.Future[int]:
         def call() -> int:
             with closing(Users(member.endpoint.removeprefix("http://"))) as users:
                 return users.anonymous.keep_alive(lease).TTL

@@ -20,7 +20,7 @@ def cluster() -> Iterator[embed.Cluster]:
         yield cluster
 
 
-def lock(client: AsyncClient, lease: int) -> "asyncio.Future[lpb.LockResponse]":
+def lock(client: AsyncClient, lease: int) -> asyncio.Future[lpb.LockResponse]:
     request = lpb.LockRequest(name=b"l", lease=lease)
     return asyncio.ensure_future(client.call("v3lockpb.Lock/Lock", request, lpb.LockResponse))
 

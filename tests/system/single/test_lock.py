@@ -624,7 +624,7 @@ def test_a_stopping_member_answers_waiting_calls(start_member: StartMember) -> N
 # --- etcdctl ----------------------------------------------------------------------------------------------
 
 
-def etcdctl(member: Member, *words: str) -> "subprocess.Popen[str]":
+def etcdctl(member: Member, *words: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [distro_binary("etcdctl"), f"--endpoints={member.endpoint}", *words],
         stdin=subprocess.DEVNULL,
@@ -635,13 +635,13 @@ def etcdctl(member: Member, *words: str) -> "subprocess.Popen[str]":
     )
 
 
-def said(running: "subprocess.Popen[str]", count: int) -> list[str]:
+def said(running: subprocess.Popen[str], count: int) -> list[str]:
     """Return the next lines that a process writes."""
     assert running.stdout is not None
     return [running.stdout.readline().rstrip("\n") for _ in range(count)]
 
 
-def end(running: "subprocess.Popen[str]", number: signal.Signals | None = None) -> tuple[int, list[str], str]:
+def end(running: subprocess.Popen[str], number: signal.Signals | None = None) -> tuple[int, list[str], str]:
     """Wait for a process, after an optional signal. Returns its status, and the lines of its output."""
     if number is not None:
         running.send_signal(number)

@@ -257,7 +257,7 @@ class Waiting:
         self.process.stdin.write(stdin)
         self.process.stdin.flush()
 
-    def __enter__(self) -> "Waiting":
+    def __enter__(self) -> Waiting:
         return self
 
     def __exit__(self, *_: object) -> None:

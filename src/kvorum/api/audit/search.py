@@ -96,7 +96,7 @@ class AuditSearch:
         try:
             keys = json.loads(line).get("keys", ())
             return not self._has_keys or any(map(self._overlaps, keys))
-        except (ValueError, TypeError, KeyError, AttributeError, RecursionError):  # a damaged line
+        except ValueError, TypeError, KeyError, AttributeError, RecursionError:  # a damaged line
             return False
 
     def _overlaps(self, keys: dict[str, Any]) -> bool:

@@ -190,7 +190,7 @@ class PeerApi:
             return error_response(412, OTHER_CLUSTER)
         try:
             revision = int(json.loads(request.body).get("revision", 0))
-        except (ValueError, TypeError, AttributeError, OverflowError, RecursionError):
+        except ValueError, TypeError, AttributeError, OverflowError, RecursionError:
             return error_response(400, CANNOT_READ)
         if not revision:
             # After a compaction at revision 0, etcd 3.6 means that compaction's hash, not the newest one.

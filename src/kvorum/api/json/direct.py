@@ -74,7 +74,7 @@ class _Answers(ConnectionControl):
         _connection_of(stream).ended(*_status_of(block), b"")
 
 
-def _connection_of(call: Stream) -> "DirectConnection":
+def _connection_of(call: Stream) -> DirectConnection:
     return cast("DirectConnection", cast("UnaryCall", call).connection)
 
 

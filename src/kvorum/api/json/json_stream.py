@@ -101,7 +101,7 @@ class JsonStream(ClientCall):
             return None
         return (error_response if self._is_unreadable else stream_error_response)(*self._status)
 
-    async def answers(self, *, whole_lines: bool) -> AsyncGenerator[bytes | deque[bytes], None]:
+    async def answers(self, *, whole_lines: bool) -> AsyncGenerator[bytes | deque[bytes]]:
         """Yield the lines of the response. The pieces of a long line come singly, unless ``whole_lines``.
 
         Each line must be one HTTP chunk, because clients such as etcd3gw parse chunk by chunk.

@@ -47,7 +47,7 @@ class LoopbackPool:
         self._server: Final = server
         self._idle: Final[dict[object, LoopbackConnection]] = {}
 
-    def take(self, client_info: Callable[[str], Any], path: str, metadata: Metadata) -> "LoopbackConnection":
+    def take(self, client_info: Callable[[str], Any], path: str, metadata: Metadata) -> LoopbackConnection:
         """Return a connection for "/service/method" that has served no other client and no other token."""
         facts = {name: client_info(name) for name in CLIENT_FACTS}
         headers = _header_block(path, metadata)
@@ -57,7 +57,7 @@ class LoopbackPool:
         connection.facts = facts
         return connection
 
-    def give_back(self, connection: "LoopbackConnection") -> None:
+    def give_back(self, connection: LoopbackConnection) -> None:
         """Keep a connection whose call has succeeded. If there are too many, close the oldest."""
         key = connection.headers, *connection.facts.values()
         connection.facts = {}  # reports must not list the client, which may disconnect

@@ -72,7 +72,7 @@ def credentials(request: HttpRequest) -> tuple[str, Metadata]:
     return _BEARER if offered.startswith(_BEARER) else "", login
 
 
-async def converse(socket: "WebSocket", stream: JsonStream) -> None:
+async def converse(socket: WebSocket, stream: JsonStream) -> None:
     """Pass on the messages of both sides, until one of them ends the call."""
     try:
         failed = await stream.first_error()
@@ -89,7 +89,7 @@ async def converse(socket: "WebSocket", stream: JsonStream) -> None:
 
 
 async def converse_once(
-    socket: "WebSocket",
+    socket: WebSocket,
     grpc: GrpcServer,
     method: MethodDescriptor,
     metadata: Metadata,

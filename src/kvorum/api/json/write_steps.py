@@ -12,7 +12,7 @@ from kvorum.runtime.tasks import checkpoint, lanes
 
 async def write_in_steps(
     kind: Descriptor, answer: PieceReader, unsent: ConnectionPool, client: BufferedConnection
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield the JSON of a large message in pieces, and let other work run between them.
 
     The message is read only as fast as the pieces are taken. What is in memory of it counts among the bytes

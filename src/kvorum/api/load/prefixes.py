@@ -53,7 +53,7 @@ def prefix_of_request(path: str, message: bytes) -> bytes:
     try:
         for _ in range(_KEY_DEPTHS[path]):
             start, end = _first_field(message, start, end)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return b""
     return prefix_of(message[start : min(end, start + _LONGEST)])
 

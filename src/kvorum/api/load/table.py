@@ -27,7 +27,7 @@ class Counts:
         self.is_estimate = False
         self.requests = self.refused = self.received = self.sent = self.watches = 0
 
-    def add(self, other: "Counts") -> None:
+    def add(self, other: Counts) -> None:
         """Add the counts of another row."""
         self.address = other.address or self.address
         self.is_estimate |= other.is_estimate

@@ -105,7 +105,7 @@ class Credentials:
         """Return a user, or None if it doesn't exist or cannot be parsed."""
         try:
             return self.user(name) if name else None
-        except (MessageError, ValueError):
+        except MessageError, ValueError:
             return None
 
     def role(self, name: str) -> Role:
@@ -480,13 +480,13 @@ class V2Access:
         """Return the present roles of a user."""
         try:
             return self._credentials.user(user.name).roles or ()
-        except (MessageError, ValueError):
+        except MessageError, ValueError:
             return ()
 
     def _role_or_none(self, name: str) -> Role | None:
         try:
             return self._credentials.role(name)
-        except (MessageError, ValueError):
+        except MessageError, ValueError:
             return None
 
     async def _user(self, request: HasCredentials) -> User | None:

@@ -74,7 +74,7 @@ class LongPolls:
             if not is_allowed():
                 poll.forbid()
 
-    def add(self, poll: "LongPoll") -> None:
+    def add(self, poll: LongPoll) -> None:
         """Schedule a long poll's events for writing at the end of the turn, or in one of the next turns."""
         self._scheduled.append(poll)
         self.lane.later(self, self._write_scheduled)
@@ -94,7 +94,7 @@ class LongPolls:
             self._last, self._last_json = event, event.to_json(KEYS, "\n")
         return self._last_json
 
-    def length(self, event: V2Event) -> "LineLength":
+    def length(self, event: V2Event) -> LineLength:
         """Return the length of a long event's line. The clients that write it share the measuring."""
         return self._lengths.setdefault(id(event), LineLength(event))
 

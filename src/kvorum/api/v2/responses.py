@@ -85,7 +85,7 @@ class V2Responses:
         """Return a response with a JSON text that is not about keys."""
         return HttpResponse(status, text.encode("utf-8", "surrogateescape"), (APPLICATION_JSON, self.cluster))
 
-    def refusal(self, error: "V2Error | EtcdError | MessageError") -> HttpResponse:
+    def refusal(self, error: V2Error | EtcdError | MessageError) -> HttpResponse:
         """Return the response for an error that is not about a key (etcd ``etcdhttp.WriteError``)."""
         if isinstance(error, V2Error):
             index = ("X-Etcd-Index", str(error.index))

@@ -39,13 +39,13 @@ class Permissions:
         """Whether nothing is permitted."""
         return not self.read and not self.write
 
-    def grant(self, more: "Permissions") -> "Permissions":
+    def grant(self, more: Permissions) -> Permissions:
         """Return these permissions and ``more``. Raises MessageError if one exists already."""
         return Permissions(
             _with(self.read, more.read, "read permission"), _with(self.write, more.write, "write permission")
         )
 
-    def revoke(self, less: "Permissions") -> "Permissions":
+    def revoke(self, less: Permissions) -> Permissions:
         """Return these permissions without ``less``. Missing ones are ignored."""
         return Permissions(_without(self.read, less.read), _without(self.write, less.write))
 
@@ -66,7 +66,7 @@ class Permissions:
         return f'{{"kv":{{"read":{_json_names(self.read)},"write":{_json_names(self.write)}}}}}'
 
     @staticmethod
-    def from_fields(value: object) -> "Permissions | None":
+    def from_fields(value: object) -> Permissions | None:
         """Create permissions from parsed JSON. Returns None for null. Raises ValueError."""
         fields = field_of(value, "kv", Mapping)
         if value is None:
@@ -87,7 +87,7 @@ class Role:
     grant: Permissions | None = None
     revoke: Permissions | None = None
 
-    def merged(self, change: "Role") -> "Role":
+    def merged(self, change: Role) -> Role:
         """Return the role after a request's grants and revocations. Raises MessageError."""
         permissions = self.permissions
         if change.grant is not None:
@@ -109,7 +109,7 @@ class Role:
         )
 
     @staticmethod
-    def from_fields(value: object) -> "Role":
+    def from_fields(value: object) -> Role:
         """Create a role from parsed JSON. Raises ValueError."""
         return Role(
             text_of(value, "role"),
@@ -133,13 +133,13 @@ class User:
     grant: Names = None
     revoke: Names = None
 
-    def as_stored(self) -> "User":
+    def as_stored(self) -> User:
         """Return the user with its effective roles: root always has the role root."""
         if self.name != ROOT or ROOT in (self.roles or ()):
             return self
         return replace(self, roles=(*(self.roles or ()), ROOT))
 
-    def merged(self, change: "User", password_hash: str) -> "User":
+    def merged(self, change: User, password_hash: str) -> User:
         """Return the user after a request's grants and revocations, with the new hash unless that is empty.
 
         Raises:
@@ -166,7 +166,7 @@ class User:
         )
 
     @staticmethod
-    def from_fields(value: object) -> "User":
+    def from_fields(value: object) -> User:
         """Create a user from parsed JSON. Raises ValueError."""
         return User(
             text_of(value, "user"),

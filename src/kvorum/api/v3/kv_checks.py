@@ -118,7 +118,7 @@ class _Deletes:
             # so that the range covers no key in this check.
             self.ranges.append((request.key, request.range_end))
 
-    def update(self, other: "_Deletes") -> None:
+    def update(self, other: _Deletes) -> None:
         self.keys |= other.keys
         self.ranges += other.ranges
 

@@ -67,7 +67,7 @@ class _Feed(StreamListener):
 
     __slots__ = ("_service", "blocked", "call", "is_paused", "permitted", "stream")
 
-    def __init__(self, service: "WatchService", call: StreamCall, stream: WatchStream) -> None:
+    def __init__(self, service: WatchService, call: StreamCall, stream: WatchStream) -> None:
         self._service: Final = service
         self.call: Final = call
         self.stream: Final = stream

@@ -188,7 +188,7 @@ def _apply_to_end_of(revision: int, replica: Replica, entries: Sequence[Entry]) 
 
 def _batches(
     files: TimelineFiles, start: Position, changes: Sequence[ChangesFile], target: Target
-) -> Generator[AppliedBatch, None, None]:
+) -> Generator[AppliedBatch]:
     """Yield the batches of the files after a snapshot. A damaged file matters only if the target needs it."""
     reached = start
     with closing(read_ahead(files.read, [each.name for each in changes])) as bodies:
@@ -207,7 +207,7 @@ def _batches(
             reached = each.end
 
 
-def read_ahead(read: Callable[[str], T], names: Sequence[str]) -> Generator[Future[T], None, None]:
+def read_ahead(read: Callable[[str], T], names: Sequence[str]) -> Generator[Future[T]]:
     """Yield the results of reading files in order, while threads read the next ones.
 
     The threads are daemons, so that one that waits for the store does not delay the end of the program.

@@ -72,7 +72,7 @@ class Client(Blocking[AsyncClient]):
         tls: Tls | None = None,
         timeout: Seconds | None = limits.CALL_SECONDS,
         max_message_bytes: int = limits.MESSAGE_BYTES,
-        tracer: "Tracer | None" = None,
+        tracer: Tracer | None = None,
         namespace: Text = OMITTED,
     ) -> None:
         """Create a client. This does not connect yet.
@@ -114,7 +114,7 @@ class Client(Blocking[AsyncClient]):
     def __repr__(self) -> str:
         return repr(self._inner).replace("Async", "", 1)
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         self._inner._check_block()
         return self
 
@@ -153,7 +153,7 @@ class Client(Blocking[AsyncClient]):
         """Whether the client was closed."""
         return self._inner.closed
 
-    def with_timeout(self, seconds: Seconds | None) -> "Client":
+    def with_timeout(self, seconds: Seconds | None) -> Client:
         """Return a client with another timeout: ``etcd.with_timeout(1).get("a")``.
 
         The two clients share their connections. Closing one of them closes both.

@@ -57,7 +57,7 @@ class Lease(Blocking[AsyncLease]):
         """Return the ID. Raise RuntimeError before the lease is granted: 0 would make a key permanent."""
         return self._inner.__index__()
 
-    def __enter__(self) -> "Lease":
+    def __enter__(self) -> Lease:
         self._portal.enter(self._inner)
         return self
 

@@ -60,7 +60,7 @@ class Watch(Blocking[AsyncWatch]):
         """Whether the watch has ended, and all its events were read."""
         return self._inner.closed
 
-    def __enter__(self) -> "Watch":
+    def __enter__(self) -> Watch:
         self._portal.enter(self._inner)
         return self
 
@@ -68,7 +68,7 @@ class Watch(Blocking[AsyncWatch]):
         with suppress(EtcdError):  # the client is closed already
             self._portal.leave(self._inner, error)
 
-    def __iter__(self) -> "Watch":
+    def __iter__(self) -> Watch:
         self._inner.__aiter__()
         return self
 

@@ -36,7 +36,7 @@ class Background:
     def __init__(
         self,
         task: asyncio.Task[None],
-        session: "ClientSession",
+        session: ClientSession,
         consequence: str,
         *,
         is_needed: Callable[[], bool] = lambda: True,

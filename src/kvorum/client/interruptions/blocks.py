@@ -29,9 +29,9 @@ from typing import Any, Final, TypeVar, final
 
 C = TypeVar("C")
 _WITH_INSTRUCTIONS: Final = ("BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")
-_beginning: Final[dict[int, "weakref.ref[_Block]"]] = {}
+_beginning: Final[dict[int, weakref.ref[_Block]]] = {}
 """The blocks between the lookup of ``__exit__`` and the call of ``__enter__``, by the ID of their frame."""
-_leaving: Final[set["asyncio.Future[Any]"]] = set()
+_leaving: Final[set[asyncio.Future[Any]]] = set()
 
 
 @final
@@ -40,7 +40,7 @@ class _Block:
 
     __slots__ = ("__weakref__", "_alarm", "_exit", "_frame", "_has_left", "_is_over", "context", "statement")
 
-    statement: "weakref.ref[partial[Any]]"
+    statement: weakref.ref[partial[Any]]
     """The callable that only the statement refers to."""
 
     def __init__(self, context: Any, frame: FrameType, leave: Callable[..., object]) -> None:
@@ -51,7 +51,7 @@ class _Block:
         self._alarm: object = None
         self._has_left = self._is_over = False
 
-    def exit_for_statement(self, *arguments: object) -> "partial[Any]":
+    def exit_for_statement(self, *arguments: object) -> partial[Any]:
         """Return the statement's callable. Unlike a bound method, it lives until its call returns."""
         statement = partial(self._exit, *arguments)
         self.statement = weakref.ref(statement)
@@ -120,7 +120,7 @@ class _ExitMethod:
 
     __class__: Any = FunctionType
 
-    def __init__(self, method: Callable[..., Any], bind: Callable[[Any, FrameType], "partial[Any]"]) -> None:
+    def __init__(self, method: Callable[..., Any], bind: Callable[[Any, FrameType], partial[Any]]) -> None:
         self._method: Final = method
         self._bind: Final = bind
 
@@ -139,7 +139,7 @@ class _ExitMethod:
         return self._bind(context, frame)
 
 
-def _begin(block: _Block, frame: FrameType, *arguments: object) -> "partial[Any]":
+def _begin(block: _Block, frame: FrameType, *arguments: object) -> partial[Any]:
     """Keep a block for ``__enter__``, and return the statement's callable."""
     _beginning[id(frame)] = weakref.ref(block)
     return block.exit_for_statement(*arguments)
@@ -157,7 +157,7 @@ def guarded(cls: type[C]) -> type[C]:
     kind: Any = cls
     enter, leave = kind.__enter__, kind.__exit__
 
-    def bind(self: Any, frame: FrameType) -> "partial[Any]":
+    def bind(self: Any, frame: FrameType) -> partial[Any]:
         block = _Block(self._inner, frame, leave)
         return _begin(block, frame, kind.wrap(self._portal, block))
 
@@ -176,7 +176,7 @@ def guarded_async(cls: type[C]) -> type[C]:
     kind: Any = cls
     enter, leave = kind.__aenter__, kind.__aexit__
 
-    def bind(self: object, frame: FrameType) -> "partial[Any]":
+    def bind(self: object, frame: FrameType) -> partial[Any]:
         block = _Block(self, frame, _Block.call_exit)
         return _begin(block, frame, block, leave)
 
@@ -199,7 +199,7 @@ def guarded_by(name: str) -> Callable[[type[C]], type[C]]:
         kind: Any = cls
         leave = kind.__exit__
 
-        def bind(self: object, frame: FrameType) -> "partial[Any]":
+        def bind(self: object, frame: FrameType) -> partial[Any]:
             block = _Block(self, frame, _Block.call_exit)
             statement = block.exit_for_statement(block, leave)
             block.guard(getattr(self, name))

@@ -38,7 +38,7 @@ def _code_of(handler: object) -> object:
     return getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None)
 
 
-def acquire(lock: "threading.RLock") -> None:
+def acquire(lock: threading.RLock) -> None:
     """Acquire a lock, such that no handler runs until a ``try`` that follows this call has begun.
 
     Python 3.14 can run a handler between ``__enter__`` and the block of a ``with``, and all versions do so
@@ -47,7 +47,7 @@ def acquire(lock: "threading.RLock") -> None:
     (_,) = map(lock.acquire, (True,))
 
 
-def discard_task(task: "asyncio.Task[None] | None") -> None:
+def discard_task(task: asyncio.Task[None] | None) -> None:
     """Cancel a task, and let the loop's thread free it once the caller has dropped its reference.
 
     A task keeps its CancelledError until that is retrieved, and the frames in it refer to the task. Such a
@@ -57,7 +57,7 @@ def discard_task(task: "asyncio.Task[None] | None") -> None:
         task.add_done_callback(_retrieve_cancellation)
 
 
-def _retrieve_cancellation(task: "asyncio.Task[None]") -> None:
+def _retrieve_cancellation(task: asyncio.Task[None]) -> None:
     with suppress(asyncio.CancelledError):
         task.result()
 

@@ -27,7 +27,7 @@ class AsyncBarrier:
     Its key has no value. If one with a value has the name, the methods leave it alone and raise ValueError.
     """
 
-    def __init__(self, client: "AsyncClient", name: Text) -> None:
+    def __init__(self, client: AsyncClient, name: Text) -> None:
         self._client: Final = client
         self._name: Final = encode(name)
         self._has_worked = False

@@ -53,7 +53,7 @@ class AsyncCached(Mapping[str, T]):
 
     def __init__(
         self,
-        client: "AsyncClient",
+        client: AsyncClient,
         start: Text,
         decode: Callable[[bytes], T],
         wait_seconds: Seconds | None = None,
@@ -81,7 +81,7 @@ class AsyncCached(Mapping[str, T]):
         """The revision that the mapping shows."""
         return self._mirror.revision
 
-    async def __aenter__(self) -> "AsyncCached[T]":
+    async def __aenter__(self) -> AsyncCached[T]:
         return await self.open()
 
     async def __aexit__(self, *_: object) -> None:
@@ -99,7 +99,7 @@ class AsyncCached(Mapping[str, T]):
     def __len__(self) -> int:
         return self._mirror.read(len)
 
-    async def open(self) -> "AsyncCached[T]":
+    async def open(self) -> AsyncCached[T]:
         """Read the keys, follow them until ``close``, and return this mapping, without a ``with`` block.
 
             config = await client.cached("config/").open()
@@ -126,7 +126,7 @@ class AsyncCached(Mapping[str, T]):
         """Return all values, as of one revision."""
         return self.copy().values()
 
-    def changes(self) -> "AsyncChanges":
+    def changes(self) -> AsyncChanges:
         """Return an iterator that returns at once, and then after each change of the mapping."""
         return AsyncChanges(self._mirror, self)
 
@@ -191,7 +191,7 @@ class AsyncChanges:
     def __repr__(self) -> str:
         return f"<AsyncChanges {self._mirror.describe()}>"
 
-    def __aiter__(self) -> "AsyncChanges":
+    def __aiter__(self) -> AsyncChanges:
         return self
 
     async def __anext__(self) -> int:

@@ -51,7 +51,7 @@ class AsyncElection:
 
     def __init__(
         self,
-        client: "AsyncClient",
+        client: AsyncClient,
         name: Text,
         ttl: Ttl,
         wait_seconds: Seconds | None = None,
@@ -114,7 +114,7 @@ class AsyncElection:
         """Whether the client was elected, and may not be the leader any more. ``resign`` resets it."""
         return self._inherited if self._place is None else self._place.lost
 
-    async def __aenter__(self) -> "AsyncElection":
+    async def __aenter__(self) -> AsyncElection:
         seconds = seconds_of(self._ttl, "ttl") or 0
         self._reminder = asyncio.get_running_loop().call_later(seconds, self._warn_if_unused)
         return self
@@ -217,7 +217,7 @@ class AsyncElection:
         found = key_values(await read_line(self._client, self._name, 1))
         return found[0] if found else None
 
-    def observe(self) -> "AsyncLeaders":
+    def observe(self) -> AsyncLeaders:
         """Return an iterator over the present leader and all later ones."""
         self._used = True
         return AsyncLeaders(self._client, self._name)
@@ -294,7 +294,7 @@ class AsyncLeaders:
     but never the last one. While there is no leader, or it cannot read the election, it waits.
     """
 
-    def __init__(self, client: "AsyncClient", name: Text, *, skips: bool = True) -> None:
+    def __init__(self, client: AsyncClient, name: Text, *, skips: bool = True) -> None:
         self._client: Final = client
         self._name: Final = name
         self._skips: Final = skips
@@ -315,13 +315,13 @@ class AsyncLeaders:
         """Whether the observer is closed, or its last attempt to read the election has failed."""
         return self._closed or self._client.closed or self._wait.in_outage or self._wait.refusals > 0
 
-    async def __aenter__(self) -> "AsyncLeaders":
+    async def __aenter__(self) -> AsyncLeaders:
         return self
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    def __aiter__(self) -> "AsyncLeaders":
+    def __aiter__(self) -> AsyncLeaders:
         return self
 
     async def __anext__(self) -> KeyValue:
@@ -358,7 +358,7 @@ class AsyncLeaders:
                 if found and found[0] != self._seen:
                     return answer
                 await self._wait_change(wait, found)
-            except (CompactedError, FutureRevisionError):
+            except CompactedError, FutureRevisionError:
                 self._revision = 0
 
     def _unread(self, _: KeyValue) -> None:

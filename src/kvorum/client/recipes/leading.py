@@ -91,7 +91,7 @@ class Leadership:
 class Run:
     """One call of ``run_as_leader``, with asyncio or without. Its coroutines run in the event loop."""
 
-    def __init__(self, election: "AsyncElection", value: Text) -> None:
+    def __init__(self, election: AsyncElection, value: Text) -> None:
         self._election: Final = election
         self._value: Final = value
         self._campaign: asyncio.Task[None] | None = None
@@ -148,7 +148,7 @@ class Run:
         self.leadership = None
         await self._election._leave(limits.WAIT_OVERRUN_SECONDS)
 
-    async def __aenter__(self) -> "Run":
+    async def __aenter__(self) -> Run:
         self.handlers = installed_handlers()
         return self
 
@@ -220,7 +220,7 @@ class Run:
 # -- with asyncio ------------------------------------------------------------------------------------------
 
 
-async def run_task(election: "AsyncElection", function: Callable[[], Awaitable[T]], value: Text) -> T | None:
+async def run_task(election: AsyncElection, function: Callable[[], Awaitable[T]], value: Text) -> T | None:
     """Do the work of ``AsyncElection.run_as_leader``."""
     _check_arguments(function, (), "an async function without arguments")
     async with Run(election, value) as run:
@@ -322,7 +322,7 @@ async def _awaited(work: Awaitable[T]) -> T:
     return await work
 
 
-async def _wait_end(task: "asyncio.Task[Any]", cancel: Callable[[asyncio.CancelledError], object]) -> None:
+async def _wait_end(task: asyncio.Task[Any], cancel: Callable[[asyncio.CancelledError], object]) -> None:
     """Wait until a task has ended. Pass a cancellation on to it, and raise that only after its end."""
     cancelled = None
     while not task.done():
@@ -364,7 +364,7 @@ class BlockingLeading:
     """The methods of the blocking ``Election`` that differ from those for asyncio."""
 
     _portal: Portal
-    _inner: "AsyncElection"
+    _inner: AsyncElection
 
     def run_as_leader(self, function: Callable[[Leadership], T], value: Text = "") -> T | None:
         """Campaign, call a function in this thread while the process leads, and campaign again after a loss.

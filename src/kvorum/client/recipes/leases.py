@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 _LOGGER: Final = logging.getLogger(__name__)
 
 
-async def revoke_now(client: "AsyncClient", lease: "AsyncLease") -> None:
+async def revoke_now(client: AsyncClient, lease: AsyncLease) -> None:
     """Delete a lease and its keys, within the timeout of this client. Raises EtcdError if that fails."""
     if lease._grant is not None and not lease._inherited:
         client._session.renewals.remove(lease._grant)
@@ -31,7 +31,7 @@ async def revoke_now(client: "AsyncClient", lease: "AsyncLease") -> None:
             await client.call("Lease/LeaseRevoke", request, pb.LeaseRevokeResponse, repeatable=True)
 
 
-async def revoke(client: "AsyncClient", lease: "AsyncLease", seconds: float | None = None) -> None:
+async def revoke(client: AsyncClient, lease: AsyncLease, seconds: float | None = None) -> None:
     """Delete a lease and its keys. During an outage, the client retries in the background until it is closed.
 
     A cluster that restarts gives each lease its whole time again, so the keys would block others for that
@@ -56,7 +56,7 @@ async def revoke(client: "AsyncClient", lease: "AsyncLease", seconds: float | No
                 await tried.wait()
 
 
-async def _retry(client: "AsyncClient", lease: "AsyncLease", tried: asyncio.Event) -> None:
+async def _retry(client: AsyncClient, lease: AsyncLease, tried: asyncio.Event) -> None:
     refusals, expiry = 0, now() + lease.ttl  # a cluster that refuses still lets the lease expire
     while True:
         try:
@@ -86,7 +86,7 @@ def checked_hold(hold_seconds: Seconds | None) -> float | None:
     return None if seconds == math.inf else seconds
 
 
-def stop_renewing(client: "AsyncClient", lease: "AsyncLease", subject: str, seconds: float) -> None:
+def stop_renewing(client: AsyncClient, lease: AsyncLease, subject: str, seconds: float) -> None:
     """End a hold that has reached its limit.
 
     The lease is left to expire instead of being revoked, so that its holder can stop before another begins.

@@ -42,7 +42,7 @@ def keys_of(name: Text) -> KeyRange:
 
 
 async def read_line(
-    client: "AsyncClient", name: Text, limit: int = 0, *, revision: int = 0, up_to: int = 0
+    client: AsyncClient, name: Text, limit: int = 0, *, revision: int = 0, up_to: int = 0
 ) -> pb.RangeResponse:
     """Return the oldest places of a line, or the youngest ones whose token is at most ``up_to``.
 
@@ -76,7 +76,7 @@ class Place:
     """A client's place in a line, from ``take`` to ``leave``."""
 
     def __init__(
-        self, client: "AsyncClient", name: Text, ttl: Ttl, *, turns: int = 1, kind: str = "lock"
+        self, client: AsyncClient, name: Text, ttl: Ttl, *, turns: int = 1, kind: str = "lock"
     ) -> None:
         """Create a place.
 
@@ -268,7 +268,7 @@ class Place:
                 continue
         return "its lease was not renewed in time"
 
-    async def _confirm(self, client: "AsyncClient") -> KeyValues | None:
+    async def _confirm(self, client: AsyncClient) -> KeyValues | None:
         """Return ``_older``. After a refusal, renewals may still succeed, but a deletion would go unseen."""
         try:
             older = await self._older(client)
@@ -297,7 +297,7 @@ class Place:
             # A read of the line in each period of the lease shows whether the own key still exists.
             await wait.change(keys, older.revision, self._lease.remaining, wanted=is_deletion)
 
-    async def _older_or_join(self, client: "AsyncClient") -> KeyValues:
+    async def _older_or_join(self, client: AsyncClient) -> KeyValues:
         """Return the keys in front of the client's. If that one is missing, join the line first."""
         for _ in range(limits.RETRIES):
             try:
@@ -314,7 +314,7 @@ class Place:
             self.token = 0
         raise lost(f"Each new key for {self.subject} was deleted at once, or its lease has expired.")
 
-    async def _join(self, client: "AsyncClient") -> None:
+    async def _join(self, client: AsyncClient) -> None:
         """Get a new lease, and create the key. Repeat that if the lease has expired meanwhile.
 
         The former lease is revoked first. That removes a key whose creation had an unknown outcome, and makes
@@ -327,7 +327,7 @@ class Place:
                 return
         raise lost_at_once(self.subject)
 
-    async def _create(self, client: "AsyncClient") -> bool:
+    async def _create(self, client: AsyncClient) -> bool:
         """Create the key. Its name is new each time, so the members may get the request twice."""
         await self._lease.grant()
         key = self.key
@@ -341,7 +341,7 @@ class Place:
         self.token = found[0].create_revision if isinstance(found, KeyValues) else created.revision
         return True
 
-    async def _older(self, client: "AsyncClient") -> KeyValues | None:
+    async def _older(self, client: AsyncClient) -> KeyValues | None:
         """Return the youngest keys in front of the client's, or None if that one is gone.
 
         It returns at most as many keys as there are turns: with fewer, it is the client's turn.

@@ -22,7 +22,7 @@ from kvorum.runtime import timeouts
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
-_OWNED: Final["weakref.WeakValueDictionary[tuple[int, bytes], AsyncLock]"] = weakref.WeakValueDictionary()
+_OWNED: Final[weakref.WeakValueDictionary[tuple[int, bytes], AsyncLock]] = weakref.WeakValueDictionary()
 """The locks that this process has, by the identity of the client's session and the name."""
 
 
@@ -58,7 +58,7 @@ class AsyncLock:
 
     def __init__(
         self,
-        client: "AsyncClient",
+        client: AsyncClient,
         name: Text,
         ttl: Ttl,
         value: Text = "",
@@ -107,7 +107,7 @@ class AsyncLock:
         """
         return self._inherited if self._place is None else self._place.lost
 
-    async def __aenter__(self) -> "AsyncLock":
+    async def __aenter__(self) -> AsyncLock:
         if not await self.acquire():
             text = f"the lock {shown(self._name)} was not free within {self._wait_seconds} s"
             raise WaitTimeoutError(DEADLINE_EXCEEDED, text)

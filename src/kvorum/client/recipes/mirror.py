@@ -80,7 +80,7 @@ class Mirror(Generic[T]):
     members confirm the entries first.
     """
 
-    def __init__(self, client: "AsyncClient", start: Text, decode: Callable[[bytes], T]) -> None:
+    def __init__(self, client: AsyncClient, start: Text, decode: Callable[[bytes], T]) -> None:
         self._client: Final = client
         self._prefix: Final = encode(start)
         self._range: Final[KeyRange] = prefix(start)
@@ -170,7 +170,7 @@ class Mirror(Generic[T]):
         finally:
             lock.release()
 
-    async def start(self, client: "AsyncClient") -> None:
+    async def start(self, client: AsyncClient) -> None:
         """Read the keys, and follow them from now on."""
         for _ in range(limits.RETRIES):
             with suppress(CompactedError):  # by another client, between two pages
@@ -220,7 +220,7 @@ class Mirror(Generic[T]):
             return False
         return True
 
-    async def check(self, client: "AsyncClient") -> int:
+    async def check(self, client: AsyncClient) -> int:
         """Return the store's revision. If the entries are still the same then, ``revision`` grows to it.
 
         A watch tells nothing while its keys do not change. But if the store has as many keys as the mirror,
@@ -308,7 +308,7 @@ class Mirror(Generic[T]):
             raise RuntimeError("after a fork, this mapping is out of date: use `await mapping.wait()` first")
         portal.run(self.resume())
 
-    async def _load(self, client: "AsyncClient") -> None:
+    async def _load(self, client: AsyncClient) -> None:
         """Read all keys as of one revision."""
         before = self.revision
         revision, found = await read_all(client, self._range)
@@ -357,7 +357,7 @@ class Mirror(Generic[T]):
                     keep_current(watch)
                     self._wake()  # an attempt may have failed, and ``in_doubt`` is over
                     await self._apply_all(watch)
-            except (CompactedError, FutureRevisionError):
+            except CompactedError, FutureRevisionError:
                 continue
             except EtcdError as error:
                 if self._client.closed:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
-_LOGGED: Final["weakref.WeakKeyDictionary[ClientSession, set[str]]"] = weakref.WeakKeyDictionary()
+_LOGGED: Final[weakref.WeakKeyDictionary[ClientSession, set[str]]] = weakref.WeakKeyDictionary()
 
 
 def check_recipe(
@@ -47,7 +47,7 @@ def check_recipe(
         raise type(error)(f"{error}. Leave it out for the default: {example}") from None
 
 
-def log_once(client: "AsyncClient", text: str, *arguments: object) -> None:
+def log_once(client: AsyncClient, text: str, *arguments: object) -> None:
     """Log a warning, unless the client has logged the same text before, with any arguments."""
     logged = _LOGGED.setdefault(client._session, set())
     if text not in logged:
@@ -55,7 +55,7 @@ def log_once(client: "AsyncClient", text: str, *arguments: object) -> None:
         _LOGGER.warning(text, *arguments)
 
 
-def warn_if_unused(client: "AsyncClient", text: str, subject: str) -> Finalizer:
+def warn_if_unused(client: AsyncClient, text: str, subject: str) -> Finalizer:
     """Return what logs a warning if it is freed before its recipe is used, as Python does for a coroutine.
 
     ``text`` has ``%s`` for the subject.

@@ -76,7 +76,7 @@ class AsyncQueue:
     about 5 seconds. The members need a ``--max-txn-ops`` of at least 32.
     """
 
-    def __init__(self, client: "AsyncClient", name: Text) -> None:
+    def __init__(self, client: AsyncClient, name: Text) -> None:
         self._client: Final = client
         self._tickets: Final = Tickets(client, name)
         self._search: Final = Search(self._tickets)
@@ -214,7 +214,7 @@ class AsyncQueue:
         attempts: int = limits.QUEUE_ATTEMPTS,
         retry_seconds: Seconds | None = None,
         hold_seconds: Seconds | None = None,
-    ) -> "AsyncJob":
+    ) -> AsyncJob:
         """Return a job, which takes an item with ``async with``, at least once.
 
         Args:
@@ -292,7 +292,7 @@ class AsyncQueue:
         return next(iter(tickets.parse(await self._client.range(tickets.key("failed", name)))), None)
 
     async def _delete(
-        self, free: Sequence[Ticket], worker: IdleWorker, _: "AsyncClient"
+        self, free: Sequence[Ticket], worker: IdleWorker, _: AsyncClient
     ) -> KeyValue | EtcdError | None:
         """Delete the first of some items that is still free. After a cancellation, put it back.
 
@@ -464,7 +464,7 @@ class AsyncJob:
             raise ValueError(f'the reason is a text, as in reject("no such user"), not {reason!r}')
         await self._give_up(partial(self._rejected, reason))
 
-    async def __aenter__(self) -> "AsyncJob":
+    async def __aenter__(self) -> AsyncJob:
         if self._in_use:
             raise RuntimeError("a job has one item at a time; create another one for each thread or task")
         self._in_use = True
@@ -521,7 +521,7 @@ class AsyncJob:
         return item is not None
 
     async def _take_first(
-        self, free: Sequence[Ticket], worker: IdleWorker, client: "AsyncClient"
+        self, free: Sequence[Ticket], worker: IdleWorker, client: AsyncClient
     ) -> KeyValue | None:
         """Try to get one of some items. The lease begins with the first attempt, not with the wait."""
         if not free[0].item:
@@ -551,7 +551,7 @@ class AsyncJob:
             return None
         raise lost_at_once(self._tickets.subject)
 
-    async def _replace_claim(self, client: "AsyncClient") -> None:
+    async def _replace_claim(self, client: AsyncClient) -> None:
         if self._claim.may_have_item:
             await self._claim.give_up(client, self._untouched)
         await self._claim.close(self._untouched, 0)
@@ -571,22 +571,22 @@ class AsyncJob:
 
     # -- where the ticket goes if the item is not done -----------------------------------------------------
 
-    async def _untouched(self, _client: "AsyncClient", ticket: Ticket, _revision: int) -> Put:
+    async def _untouched(self, _client: AsyncClient, ticket: Ticket, _revision: int) -> Put:
         return self._tickets.ready(ticket._replace(attempts=ticket.attempts - 1))
 
-    async def _released(self, seconds: float, client: "AsyncClient", ticket: Ticket, revision: int) -> Put:
+    async def _released(self, seconds: float, client: AsyncClient, ticket: Ticket, revision: int) -> Put:
         ticket = ticket._replace(attempts=ticket.attempts - 1, stops=ticket.stops + 1)
         if ticket.stops > limits.QUEUE_STOPS_IN_PLACE:
             seconds = max(seconds, limits.QUEUE_FIRST_RETRY_SECONDS)
         due = await self._queue._search.clock.due(client, seconds)
         return self._tickets.ready(ticket.behind(revision) if due else ticket, due)
 
-    async def _stopped(self, reason: str, client: "AsyncClient", ticket: Ticket, revision: int) -> Put:
+    async def _stopped(self, reason: str, client: AsyncClient, ticket: Ticket, revision: int) -> Put:
         if ticket.stops >= limits.QUEUE_FREE_STOPS:
             return await self._failed(reason, client, ticket, revision)
         return await self._released(0, client, ticket, revision)
 
-    async def _failed(self, reason: str, client: "AsyncClient", ticket: Ticket, revision: int) -> Put:
+    async def _failed(self, reason: str, client: AsyncClient, ticket: Ticket, revision: int) -> Put:
         if ticket.attempts >= ticket.limit:
             return await self._rejected(reason, client, ticket, revision)
         if (seconds := self._retry_seconds) is None:
@@ -596,7 +596,7 @@ class AsyncJob:
             ticket.behind(revision), await self._queue._search.clock.due(client, seconds)
         )
 
-    async def _rejected(self, reason: str, _client: "AsyncClient", ticket: Ticket, _revision: int) -> Put:
+    async def _rejected(self, reason: str, _client: AsyncClient, ticket: Ticket, _revision: int) -> Put:
         key = shown(self._tickets.key("data", ticket.item))
         _LOGGER.warning("%s is set aside after %d attempts", key, ticket.attempts)
         return self._tickets.failed(ticket, reason)

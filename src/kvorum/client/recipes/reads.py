@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 class Reads:
     """The reads of one attempt, all as of one revision."""
 
-    def __init__(self, client: "AsyncClient") -> None:
+    def __init__(self, client: AsyncClient) -> None:
         self._client: Final = client
         self._ranges: Final[dict[KeyRange, list[KeyValue]]] = {}
         self._connections: list[object] = []

@@ -60,7 +60,7 @@ class AsyncRegistry:
     The keys are those of ``naming/endpoints`` of etcd's Go client, so gRPC clients in Go find the instances.
     """
 
-    def __init__(self, client: "AsyncClient", name: Text) -> None:
+    def __init__(self, client: AsyncClient, name: Text) -> None:
         self._client: Final = client
         self._prefix: Final = encode(name) + b"/"
 
@@ -69,7 +69,7 @@ class AsyncRegistry:
 
     def register(
         self, address: str, metadata: Any = None, *, ttl: Ttl = 10, wait_seconds: Seconds | None = None
-    ) -> "AsyncRegistration":
+    ) -> AsyncRegistration:
         """Return a registration, which lasts for the block of its ``async with``.
 
         Args:
@@ -91,7 +91,7 @@ class AsyncRegistry:
             for kv in found
         )
 
-    def follow(self, *, wait_seconds: Seconds | None = None) -> "AsyncInstances":
+    def follow(self, *, wait_seconds: Seconds | None = None) -> AsyncInstances:
         """Return the instances, which follow the store during the block of an ``async with``.
 
         ``wait_seconds`` is as in ``register``.
@@ -105,7 +105,7 @@ class AsyncRegistration:
     """An instance of a service, registered from the beginning of the block to its end."""
 
     def __init__(
-        self, client: "AsyncClient", key: bytes, value: str, ttl: Ttl, wait_seconds: Seconds | None = None
+        self, client: AsyncClient, key: bytes, value: str, ttl: Ttl, wait_seconds: Seconds | None = None
     ) -> None:
         self._client: Final = client
         self._key: Final = key
@@ -129,7 +129,7 @@ class AsyncRegistration:
             return True
         return self._keeper.ended or self._lease.lost or not self._is_listed or self._reading.refusals > 0
 
-    async def __aenter__(self) -> "AsyncRegistration":
+    async def __aenter__(self) -> AsyncRegistration:
         self._unused.cancel()
         if self._keeper is not None and not self._lease._inherited:
             self._keeper.cancel()
@@ -151,7 +151,7 @@ class AsyncRegistration:
             self._keeper.cancel()
         await revoke(self._client, self._lease, limits.WAIT_OVERRUN_SECONDS)
 
-    async def _register(self, client: "AsyncClient") -> None:
+    async def _register(self, client: AsyncClient) -> None:
         """Put the key. A lost lease is revoked afterwards, so that a key which still exists stays listed."""
         for _ in range(limits.RETRIES):
             former = None
@@ -232,7 +232,7 @@ class AsyncInstances:
     The first result comes at once. During an outage or a refusal, the last list stays, and is ``stale``.
     """
 
-    def __init__(self, cached: "AsyncCached[Instance | None]") -> None:
+    def __init__(self, cached: AsyncCached[Instance | None]) -> None:
         self._cached: Final = cached
         self._changes = cached.changes()
         self._last: Sequence[Instance] | None = None
@@ -245,7 +245,7 @@ class AsyncInstances:
         """Whether the list may be out of date, because the client does not follow the store now."""
         return self._cached.stale
 
-    async def __aenter__(self) -> "AsyncInstances":
+    async def __aenter__(self) -> AsyncInstances:
         await self._cached.__aenter__()
         self._changes, self._last = self._cached.changes(), None
         return self
@@ -253,7 +253,7 @@ class AsyncInstances:
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    def __aiter__(self) -> "AsyncInstances":
+    def __aiter__(self) -> AsyncInstances:
         return self
 
     async def __anext__(self) -> Sequence[Instance]:
@@ -280,7 +280,7 @@ def _instance(value: bytes) -> Instance | None:
     """Return what a key says, or None if another program has written something else."""
     try:
         fields = json.loads(value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if not isinstance(fields, dict) or not isinstance(fields.get("Addr"), str):
         return None

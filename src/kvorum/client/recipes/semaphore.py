@@ -40,7 +40,7 @@ class AsyncSemaphore:
 
     def __init__(
         self,
-        client: "AsyncClient",
+        client: AsyncClient,
         name: Text,
         count: int,
         ttl: Ttl,
@@ -76,7 +76,7 @@ class AsyncSemaphore:
         places = self._callers_place() or tuple(self._places)
         return any(place.lost for place in places) if places else self._inherited > 0
 
-    async def __aenter__(self) -> "AsyncSemaphore":
+    async def __aenter__(self) -> AsyncSemaphore:
         if not await self.acquire():
             text = f"the semaphore {shown(self._name)} had no free place within {self._wait_seconds} s"
             raise WaitTimeoutError(DEADLINE_EXCEEDED, text)

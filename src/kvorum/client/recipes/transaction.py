@@ -48,7 +48,7 @@ class AsyncTransaction:
     counts as its keys and one more. Each condition in ``when`` lowers both limits by one.
     """
 
-    def __init__(self, client: "AsyncClient", attempts: int, when: Sequence[Comparison] = ()) -> None:
+    def __init__(self, client: AsyncClient, attempts: int, when: Sequence[Comparison] = ()) -> None:
         self._when: Final = when
         self._client: Final = client
         self._attempts: Final = attempts
@@ -261,7 +261,7 @@ class _NewLease(int):
         return new
 
 
-async def create(client: "AsyncClient", key: Text, value: Text, lease: int, ttl: Ttl | None) -> bool:
+async def create(client: AsyncClient, key: Text, value: Text, lease: int, ttl: Ttl | None) -> bool:
     """Do the work of ``AsyncClient.create``. If the key exists, that costs one read, and no lease."""
     data, chosen = encode(value), lease if ttl is None else _NewLease.instead_of(lease, ttl)
 
@@ -281,7 +281,7 @@ async def pause_after_conflict(attempt: int) -> None:
 
 
 async def transact(
-    client: "AsyncClient",
+    client: AsyncClient,
     function: Callable[[AsyncTransaction], Awaitable[T]],
     when: Sequence[Comparison],
     attempts: int,
@@ -306,7 +306,7 @@ async def transact(
 
 
 def transact_blocking(
-    client: "AsyncClient",
+    client: AsyncClient,
     function: Callable[[AsyncTransaction], T],
     when: Sequence[Comparison],
     attempts: int,

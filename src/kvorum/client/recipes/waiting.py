@@ -46,7 +46,7 @@ _RESULTS: Final = (
 )  # fmt: skip
 """The errors that tell the state of the store. The same request would get them again."""
 _CREDENTIALS: Final = re.compile(r"(?<=://).*@")
-_REPORTED: Final["weakref.WeakKeyDictionary[ClientSession, set[str]]"] = weakref.WeakKeyDictionary()
+_REPORTED: Final[weakref.WeakKeyDictionary[ClientSession, set[str]]] = weakref.WeakKeyDictionary()
 """The recipes of each client that have logged the present outage. A thousand waiting tasks log one line."""
 
 
@@ -75,19 +75,19 @@ def shown(name: Text) -> str:
     return f"{_CREDENTIALS.sub('<hidden>@', text)!r:.200}"  # the address of an instance may be a URL
 
 
-def is_outage(client: "AsyncClient", error: EtcdError) -> bool:
+def is_outage(client: AsyncClient, error: EtcdError) -> bool:
     """Return whether waiting may cure an error."""
     if client.closed or _has_wrong_tls(client) or client._session.channel.was_always_mixed(error):
         return False
     return is_unavailable(error.code, error.message) or client._session.is_stale_token(error)
 
 
-def may_pass(session: "ClientSession", error: EtcdError) -> bool:
+def may_pass(session: ClientSession, error: EtcdError) -> bool:
     """Return whether a recipe that has worked tries again after an error: an outage, or a refusal."""
     return not (session.closed or isinstance(error, _RESULTS) or is_oversized(error))
 
 
-def _has_wrong_tls(client: "AsyncClient") -> bool:
+def _has_wrong_tls(client: AsyncClient) -> bool:
     """Return whether the settings for TLS have never fitted any member. A later failure may be a rotation."""
     return all(
         endpoint.wrong_tls or (endpoint.connection is None and _TLS_REFUSAL.search(endpoint.problem))
@@ -108,7 +108,7 @@ class Wait:
 
     def __init__(
         self,
-        client: "AsyncClient",
+        client: AsyncClient,
         subject: str,
         wait_seconds: Seconds | None = None,
         *,
@@ -130,7 +130,7 @@ class Wait:
         return now() >= self.until
 
     @property
-    def client(self) -> "AsyncClient":
+    def client(self) -> AsyncClient:
         """The client for the next call, with a timeout that ends soon after the limit."""
         timeout = self._client._timeout
         if self.until == math.inf and timeout is not None:
@@ -143,7 +143,7 @@ class Wait:
         """How long a failed wait waits for its cleanup, which then continues in the background."""
         return 0.0 if self.in_outage else limits.WAIT_OVERRUN_SECONDS
 
-    async def outlast(self, step: Callable[["AsyncClient"], Awaitable[T]]) -> T:
+    async def outlast(self, step: Callable[[AsyncClient], Awaitable[T]]) -> T:
         """Return the result of a step, which must be safe to repeat after a write with an unknown outcome.
 
         Raises:

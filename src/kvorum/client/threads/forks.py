@@ -24,10 +24,10 @@ class Inheritable(Protocol):
     def _after_fork(self) -> None: ...
 
 
-_registered: Final[dict[int, "weakref.ref[Inheritable]"]] = {}
+_registered: Final[dict[int, weakref.ref[Inheritable]]] = {}
 """A WeakValueDictionary would run Python code when an object is freed, which can swallow an interruption."""
 _kept: Final[list[object]] = []
-_locks: Final["dict[int, threading.RLock]"] = {}
+_locks: Final[dict[int, threading.RLock]] = {}
 """One lock for each process ID, because a thread of the parent may have held its lock during the fork."""
 _begun = _process = os.getpid()
 """The last processes in which ``_begin_child`` has begun and ended. A finalizer can interrupt it."""

@@ -1,7 +1,5 @@
 """A thread with an event loop, in which ``Client`` runs ``AsyncClient``."""
 
-from __future__ import annotations
-
 import _thread
 import asyncio
 import atexit
@@ -300,7 +298,7 @@ class Portal:
                 outcome.begin(self._running_loop())
             finally:
                 lock.release()
-        except (EtcdError, RuntimeError):
+        except EtcdError, RuntimeError:
             outcome.cancel()
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
@@ -420,7 +418,7 @@ def _closed() -> EtcdError:
     return EtcdError(CANCELLED, "the client was closed")
 
 
-async def _end(generator: AsyncGenerator[Any, None]) -> None:
+async def _end(generator: AsyncGenerator[Any]) -> None:
     await generator.aclose()
 
 
@@ -465,7 +463,7 @@ def _new_loop(*, brief: bool) -> asyncio.AbstractEventLoop:
         return asyncio.new_event_loop()
     try:
         import uvloop
-    except (ImportError, RuntimeError):  # the main thread may end meanwhile
+    except ImportError, RuntimeError:  # the main thread may end meanwhile
         return asyncio.new_event_loop()
     return uvloop.new_event_loop()
 

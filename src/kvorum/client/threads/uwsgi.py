@@ -92,7 +92,7 @@ def _guard_forks(pause: Callable[[], None], resume: Callable[[], None]) -> bool:
         return False  # a callback of ctypes deadlocks in a thread that runs a subinterpreter
     try:
         forks.keep(_ForkHandlers(pause, resume))
-    except (ImportError, AttributeError, OSError):
+    except ImportError, AttributeError, OSError:
         return False
     return True
 

@@ -63,7 +63,7 @@ class ClientStream(ClientCall):
         "responses",
     )
 
-    def __init__(self, connection: "MemberConnection", max_message_bytes: int) -> None:
+    def __init__(self, connection: MemberConnection, max_message_bytes: int) -> None:
         super().__init__(max_message_bytes)
         self._loop: Final = asyncio.get_running_loop()
         self._connection: Final = connection
@@ -79,7 +79,7 @@ class ClientStream(ClientCall):
         self._writer: asyncio.Future[None] | None = None
 
     @property
-    def connection(self) -> "MemberConnection":
+    def connection(self) -> MemberConnection:
         """The connection of the call."""
         return self._connection
 
@@ -208,7 +208,7 @@ async def wait_readable(streams: Sequence[ClientStream], task: asyncio.Task[None
             stream._reader = None
 
 
-def only_reads(request: "TxnRequest") -> bool:
+def only_reads(request: TxnRequest) -> bool:
     """Return whether a transaction changes nothing, so that it may be repeated."""
     for branch in ("success", "failure"):
         for item in getattr(request, branch):

@@ -109,7 +109,7 @@ class MemberConnection(asyncio.Protocol):
         """When the last PING was sent."""
 
     @classmethod
-    async def open(cls, address: Address, options: ConnectionOptions) -> "MemberConnection":
+    async def open(cls, address: Address, options: ConnectionOptions) -> MemberConnection:
         """Connect to a member, and wait until it answers. Try each address of its host.
 
         Raises:
@@ -136,7 +136,7 @@ class MemberConnection(asyncio.Protocol):
     @classmethod
     async def _open(
         cls, address: Address, options: ConnectionOptions, host: str | forward_proxy.Proxy
-    ) -> "MemberConnection":
+    ) -> MemberConnection:
         """Connect to ``host``, which is one address of the member or a proxy, or to its Unix socket."""
         connection = cls(address, options)
         try:

@@ -26,7 +26,7 @@ class Deadlines:
     """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, expired: Callable[["SingleCall", "MemberConnection"], None]
+        self, loop: asyncio.AbstractEventLoop, expired: Callable[[SingleCall, MemberConnection], None]
     ) -> None:
         self._expired: Final = expired
         self._loop: Final = loop
@@ -35,7 +35,7 @@ class Deadlines:
         self._newest = 0
         """The slot that the next call is likely to share. It may be empty; the others are not."""
 
-    def add(self, call: "SingleCall", connection: "MemberConnection", deadline: float) -> int:
+    def add(self, call: SingleCall, connection: MemberConnection, deadline: float) -> int:
         """Expire a call at ``deadline`` (loop time), or up to 10 ms later. Returns a slot for ``remove``."""
         number = int(deadline * _SLOTS_PER_SECOND) + 1
         slot = self._slots.get(number)
@@ -47,7 +47,7 @@ class Deadlines:
         slot[call] = connection
         return number
 
-    def remove(self, call: "SingleCall", number: int) -> None:
+    def remove(self, call: SingleCall, number: int) -> None:
         """Forget a call that has ended."""
         slot = self._slots.get(number)
         if slot is not None:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 class CallTracing:
     """Creates a span for each call, and tells the member the trace that the call belongs to."""
 
-    def __init__(self, tracer: "Tracer") -> None:
+    def __init__(self, tracer: Tracer) -> None:
         from opentelemetry import propagate, trace  # the program that has a tracer has this package, too
 
         self._tracer: Final = tracer
@@ -38,5 +38,5 @@ class CallTracing:
             _set_status(span, OK)
 
 
-def _set_status(span: "Span", code: int) -> None:
+def _set_status(span: Span, code: int) -> None:
     span.set_attribute("rpc.response.status_code", GRPC_NAMES.get(code, str(code)))

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
 
-async def read_all(client: "AsyncClient", keys: KeyRange) -> tuple[int, list[KeyValue]]:
+async def read_all(client: AsyncClient, keys: KeyRange) -> tuple[int, list[KeyValue]]:
     """Return the store's revision and the keys as of it, which are read in pages."""
     first = await client.range(keys, limit=limits.PAGE_KEYS)
     found = list(first)
@@ -31,9 +31,7 @@ async def read_all(client: "AsyncClient", keys: KeyRange) -> tuple[int, list[Key
 class CurrentWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
     """A watch that reads its keys before each stream, and returns the differences as events."""
 
-    def __init__(
-        self, client: "AsyncClient", keys: Keys, *, previous: bool, puts: bool, deletes: bool
-    ) -> None:
+    def __init__(self, client: AsyncClient, keys: Keys, *, previous: bool, puts: bool, deletes: bool) -> None:
         super().__init__(
             client._session, keys, 1, previous=False, puts=True, deletes=True, max_bytes=0,
             timeout_seconds=client._timeout,
@@ -81,7 +79,7 @@ class CurrentWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
 
 
 def watch_for_callback(
-    client: "AsyncClient",
+    client: AsyncClient,
     keys: Keys,
     current: bool,
     start_revision: int,

@@ -45,7 +45,7 @@ class WatchCursor:
         """The revision up to which all events were taken."""
         return max(self.next - 1, self._progress)
 
-    def take(self, response: pb.WatchResponse, converted: Sequence["Event"]) -> Sequence["Event"]:
+    def take(self, response: pb.WatchResponse, converted: Sequence[Event]) -> Sequence[Event]:
         """Return the new events of a response, and note where to continue.
 
         If further parts of the response follow, the last revision waits for them. The others do not, because

@@ -34,7 +34,7 @@ _CHECKS: Final[weakref.WeakKeyDictionary[MemberConnection, list[tuple[ClientStre
 """The silent streams that share the check of a connection, each with what it had received."""
 
 
-def keep_current(watch: "AsyncWatch", responses: int = 0) -> None:
+def keep_current(watch: AsyncWatch, responses: int = 0) -> None:
     """Ask for progress at intervals, until the watch is closed or nothing else refers to it.
 
     Its stream has had ``responses`` messages so far.
@@ -43,7 +43,7 @@ def keep_current(watch: "AsyncWatch", responses: int = 0) -> None:
     loop.call_later(limits.PROGRESS_SECONDS, _tick, weakref.ref(watch), responses)
 
 
-def _tick(reference: "weakref.ref[AsyncWatch]", responses: int) -> None:
+def _tick(reference: weakref.ref[AsyncWatch], responses: int) -> None:
     if (watch := reference()) is None or watch._phase.is_closed or watch._session.closed:
         return
     if (call := watch._call) is None or call.is_readable:
@@ -60,7 +60,7 @@ def _tick(reference: "weakref.ref[AsyncWatch]", responses: int) -> None:
     watch._session.renewals.spawn(ask())
 
 
-async def _leave_if_hung(session: "ClientSession", call: ClientStream, key: bytes) -> None:
+async def _leave_if_hung(session: ClientSession, call: ClientStream, key: bytes) -> None:
     """End the silent streams of a connection if its member cannot read a key, so that their watches move."""
     connection = call.connection
     silent = _CHECKS.setdefault(connection, [])
@@ -92,7 +92,7 @@ def is_reliable_version(version: str) -> bool:
     return tuple(map(int, re.findall(r"\d{1,9}", version))) >= _FIRST_RELIABLE
 
 
-async def _is_reliable(session: "ClientSession", connection: MemberConnection) -> bool:
+async def _is_reliable(session: ClientSession, connection: MemberConnection) -> bool:
     if connection not in _RELIABLE:
         _RELIABLE[connection] = False
         try:

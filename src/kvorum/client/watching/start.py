@@ -18,7 +18,7 @@ from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.runtime import timeouts
 
 _LOGGER: Final = logging.getLogger("kvorum.client.watch_start")
-STARTING: Final[set["WatchStart"]] = set()
+STARTING: Final[set[WatchStart]] = set()
 """The watches of this process that writes must wait for. It is almost always empty."""
 _WARNED: Final[set[tuple[str, int]]] = set()
 """The lines of the program that a warning has named."""

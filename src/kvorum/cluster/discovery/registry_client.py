@@ -37,7 +37,7 @@ class RegistryClient:
         self._session: Final = ClientSession(settings_of(config))
         self._seconds: Final = config.discovery_request_timeout.seconds
 
-    async def __aenter__(self) -> "RegistryClient":
+    async def __aenter__(self) -> RegistryClient:
         return self
 
     async def __aexit__(self, *_: object) -> None:

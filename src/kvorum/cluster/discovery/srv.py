@@ -114,7 +114,7 @@ class Resolver:
     async def _ask(self, name: str, kind: dns.rdatatype.RdataType) -> dns.resolver.Answer:
         try:
             return await self._resolver.resolve(name, kind, search=True)
-        except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+        except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
             why = "no such host"
         except dns.exception.Timeout:
             why = "i/o timeout"
@@ -128,7 +128,7 @@ class Resolver:
 async def _system_address(host: str) -> str:
     try:
         found = await addresses(host, 0)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise LookupFailedError(f"lookup {host}: no such host") from None
     found.sort(key=lambda item: item[0] != socket.AF_INET)
     return str(found[0][4][0])

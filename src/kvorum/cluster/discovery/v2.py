@@ -186,7 +186,7 @@ class V2Discovery:
             raise DiscoveryError(_unavailable(error)) from None
         except TimeoutError:
             raise DiscoveryError("context deadline exceeded") from None
-        except (KeyError, TypeError, ValueError, OverflowError):
+        except KeyError, TypeError, ValueError, OverflowError:
             raise BadEndpointError from None
         await self._wait(created, path)  # until the queried server has applied the key, too
 
@@ -229,7 +229,7 @@ class V2Discovery:
                 for node in _fields(answer["node"]).get("nodes") or ()
                 if posixpath.basename(node["key"]) != _CONFIG
             ]
-        except (KeyError, TypeError, ValueError, AttributeError, OverflowError):
+        except KeyError, TypeError, ValueError, AttributeError, OverflowError:
             raise BadEndpointError from None
         members.sort(key=lambda member: member.created_index)
         first = tuple(members[:size])
@@ -260,7 +260,7 @@ class V2Discovery:
         try:
             fields = json.loads(answer.body)
             index = int(answer.header("x-etcd-index") or 0)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise BadEndpointError from None
         if not isinstance(fields, dict):
             raise BadEndpointError

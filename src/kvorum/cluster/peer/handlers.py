@@ -261,7 +261,7 @@ class RaftHandlers:
             )
             await asyncio.wait(slow)
 
-    async def _upload(self, request: HttpRequest, body: "_Body") -> HttpResponse:
+    async def _upload(self, request: HttpRequest, body: _Body) -> HttpResponse:
         try:
             message, size, rest = await read_snapshot_message(body.read)
         except (StreamError, ConnectionError) as error:
@@ -271,7 +271,7 @@ class RaftHandlers:
         else:
             return await self._receive(message, size, _Pieces(rest, body.read), request.path == DIRECT_PATH)
 
-    async def _receive(self, message: Message, size: int, pieces: "_Pieces", direct: bool) -> HttpResponse:
+    async def _receive(self, message: Message, size: int, pieces: _Pieces, direct: bool) -> HttpResponse:
         metrics = self._metrics
         sender = metrics.label(hex_id(message.from_))
         metrics.received_bytes[sender] += size

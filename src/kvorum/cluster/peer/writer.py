@@ -41,7 +41,7 @@ class OutgoingStream(asyncio.Protocol):
     __slots__ = ("_acknowledged", "_head", "_loop", "_lost", "_progress_at", "_transport", "_unsent",
                  "is_writable", "owner")  # fmt: skip
 
-    def __init__(self, head: bytes, lost: Callable[["OutgoingStream"], None]) -> None:
+    def __init__(self, head: bytes, lost: Callable[[OutgoingStream], None]) -> None:
         """``head`` is the answer to the request. ``lost`` is called when the connection is lost."""
         self._loop: Final = asyncio.get_running_loop()
         self._lost: Final = lost

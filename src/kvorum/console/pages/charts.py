@@ -21,7 +21,7 @@ from kvorum.diagnosis.members import LocatedMember
 from kvorum.proto.inspect_pb2 import SamplesRequest, SamplesResponse
 
 
-async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def follow(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the members, each with its new ``points`` or a ``problem``."""
     sources: dict[int, _Source] = {}
     period_seconds = limits.FIRST_CHART_SECONDS

@@ -35,7 +35,7 @@ class _Deletion(NamedTuple):
     first_keys: list[bytes]
 
 
-async def list_deleted(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def list_deleted(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the deletions below ``prefix``, from the revision ``until`` backwards. 0 is now."""
     client, branch = call.client, call.data("prefix")
     oldest, newest = await oldest_revision(client, branch), await current_revision(client, branch)

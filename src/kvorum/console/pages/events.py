@@ -25,7 +25,7 @@ from kvorum.console.revisions import current_revision, oldest_revision
 from kvorum.errors import RESOURCE_EXHAUSTED
 
 
-async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def follow(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the events below ``prefix`` that come ``after`` a revision. 0 is now.
 
     A ``replay`` may start at any revision, and ends instead of taking samples. It may even start at a

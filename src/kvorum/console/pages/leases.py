@@ -31,7 +31,7 @@ class KeysOfLease(NamedTuple):
     """Why the keys are missing: ``denied`` or ``too_many``."""
 
 
-def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
+def follow(call: PageCall) -> AsyncGenerator[Answer]:
     """Follow the lease ``id``, or else some leases from the position ``start`` on, highest ID first."""
     chosen = [call.hex_id("id", signed=True)] if "id" in call else []
     wanted_start = 0 if chosen else call.number("start", 0, MAX_INT64)

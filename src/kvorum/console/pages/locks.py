@@ -100,7 +100,7 @@ class _NameSearch:
         return [key.removesuffix(end) for key in islice(keys, limits.ROWS)], found.keep_seconds
 
 
-def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
+def follow(call: PageCall) -> AsyncGenerator[Answer]:
     """Follow one ``queue``. Without its name, follow the first queues, and name the ``others``."""
     name, search = call.data("queue", b""), _NameSearch(call.client)
     if len(name) > limits.LISTED_BYTES:

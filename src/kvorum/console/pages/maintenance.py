@@ -98,7 +98,7 @@ async def disarm(call: PageCall) -> Answer:
     return {}
 
 
-async def snapshot(call: PageCall) -> AsyncGenerator[bytes, None]:
+async def snapshot(call: PageCall) -> AsyncGenerator[bytes]:
     """Yield a backup of the member ``id``. Fail unless the last piece is the SHA-256 of the others."""
     endpoint = _endpoint_of(await locate(call), call.hex_id("id"))
     digest, last = hashlib.sha256(), b""

@@ -25,7 +25,7 @@ def voters_of(listed: Iterable[ListedMember]) -> str:
     return ",".join(sorted(f"{member.id:x}" for member in listed if not member.is_learner))
 
 
-def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
+def list_members(call: PageCall) -> AsyncGenerator[Answer]:
     """Follow the members and alarms. Each member has its ``status``, or the ``problem`` that hides it.
 
     With a problem, ``is_connected`` says whether the other members reach it, or is null if that is not known.

@@ -27,7 +27,7 @@ from kvorum.errors import CANCELLED, RESOURCE_EXHAUSTED
 from kvorum.proto.inspect_pb2 import TraceRaftRequest, TraceRaftResponse
 
 
-async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def follow(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the messages for the page."""
     located = await locate(call)
     order, began = EventOrder(), time.time()
@@ -110,7 +110,7 @@ async def _follow_members(call: PageCall, located: list[LocatedMember], order: E
             feed.task.cancel()
 
 
-async def _broken_links(call: PageCall, feeds: Collection["_Feed"]) -> Answer:
+async def _broken_links(call: PageCall, feeds: Collection[_Feed]) -> Answer:
     """Return the fields of the event ``cuts``, with the links that the doctor calls broken."""
     reach = await reach_of(call.client, [feed.located for feed in feeds], call.cluster.tls)
     located = [feed.located for feed in feeds]  # a member may have stopped in the meantime
@@ -126,7 +126,7 @@ async def _broken_links(call: PageCall, feeds: Collection["_Feed"]) -> Answer:
 
 
 def _update_feeds(
-    feeds: dict[int, "_Feed"], located: list[LocatedMember], client: AsyncClient, order: EventOrder
+    feeds: dict[int, _Feed], located: list[LocatedMember], client: AsyncClient, order: EventOrder
 ) -> None:
     is_whole = all(found.member.peer_urls for found in located)  # a learner gives only its own ID
     for found in located:

@@ -25,7 +25,7 @@ from kvorum.diagnosis.readable import readable_parts
 from kvorum.diagnosis.scan import scan
 
 
-async def search(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def search(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the keys with ``prefix`` that have ``text`` ``within`` their key, their value, or both.
 
     ``restricted`` says that the user may read only a part of the prefix.
@@ -63,8 +63,8 @@ async def search(call: PageCall) -> AsyncGenerator[Answer, None]:
 
 
 async def _slices(
-    client: AsyncClient, ranges: Sequence[KeyRange], revision: int, query: "_Query"
-) -> AsyncGenerator[KeyValues, None]:
+    client: AsyncClient, ranges: Sequence[KeyRange], revision: int, query: _Query
+) -> AsyncGenerator[KeyValues]:
     """Yield the slices of all ranges. After a compaction, continue at the current revision.
 
     ``total`` counts the keys from a slice to the end of its range.

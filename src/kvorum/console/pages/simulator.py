@@ -22,7 +22,7 @@ _WRONG_ARGUMENTS: Final = 2
 _ONE_AT_A_TIME: Final = asyncio.Lock()
 
 
-async def simulate(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def simulate(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the ``events`` of a run with ``seed`` and ``bug``, which may be empty."""
     arguments = [f"--seed={call.number('seed', 0, _LARGEST_SEED)}"]
     if bug := call.text("bug"):

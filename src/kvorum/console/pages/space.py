@@ -14,7 +14,7 @@ from kvorum.diagnosis.readable import NO_END, readable_parts
 from kvorum.diagnosis.space import Survey, Usage, described, end_of_branch, measure
 
 
-async def survey(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def survey(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield what fills the space below ``prefix`` (default: all keys), by ``separator`` (default: ``/``).
 
     Messages with ``progress`` have the keys that are ``done``, and their ``total``. The last message has:
@@ -61,7 +61,7 @@ async def survey(call: PageCall) -> AsyncGenerator[Answer, None]:
     yield answer | others | {"age_seconds": 0}
 
 
-async def sizes(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def sizes(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the sizes of the rows of the branch ``prefix`` in ``ranges``, from ``first`` to ``last``.
 
     Each message has ``rows`` with ``key``, ``current_bytes`` and ``history_bytes``, which is null for etcd.

@@ -97,7 +97,7 @@ async def _is_enabled(call: PageCall) -> bool:
         await anonymous.call(
             "Auth/Authenticate", pb.AuthenticateRequest(), pb.AuthenticateResponse, repeatable=True
         )
-    except (AuthenticationError, PermissionDeniedError):
+    except AuthenticationError, PermissionDeniedError:
         return True
     except EtcdError as error:
         if error.message != ERR_AUTH_NOT_ENABLED.message:

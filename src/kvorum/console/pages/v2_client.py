@@ -42,7 +42,7 @@ class V2Key:
         self._headers: Final = _authorization(call)
         self._address: Address | None = None
 
-    def at(self, key: bytes) -> "V2Key":
+    def at(self, key: bytes) -> V2Key:
         """Return another key, for the same user and member."""
         other = V2Key(self._call, key)
         other._address = self._address

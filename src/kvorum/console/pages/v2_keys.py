@@ -12,7 +12,7 @@ from kvorum.console.clusters import PageCall
 from kvorum.console.pages.v2_client import FoundNode, V2Key
 
 
-async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def follow(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the ``node`` at ``key``, and again whenever it may have changed.
 
     A directory has ``count`` entries whose names contain ``filter``. ``rows`` has those from ``offset`` on.

@@ -26,7 +26,7 @@ class Trouble(NamedTuple):
     evidence: str
     advice: str
     commands: Sequence[str] = ()
-    symptoms: Sequence["Trouble"] = ()
+    symptoms: Sequence[Trouble] = ()
     """The findings that this one explains, and the same finding on other members."""
     cause: str = ""
     """Its name in ``causes.py``, if that is not ``check``."""

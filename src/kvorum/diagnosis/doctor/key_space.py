@@ -29,7 +29,7 @@ async def measure_keys(client: AsyncClient) -> KeySpace | None:
             async for sizes in parts:
                 total.add(sizes, 0, len(sizes.keys))
                 has_history &= sizes.has_history
-    except (EtcdError, TimeoutError):
+    except EtcdError, TimeoutError:
         return None
     history = total.history_bytes + _OVERHEAD_BYTES * (total.versions - total.keys)
     is_known = has_history and total.versions > 0  # etcd sends nothing if all keys are deleted

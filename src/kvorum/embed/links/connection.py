@@ -66,7 +66,7 @@ class _End:
             self.has_ended = self.is_broken = True
         return data
 
-    def pass_to(self, other: "_End", *, with_end: bool) -> None:
+    def pass_to(self, other: _End, *, with_end: bool) -> None:
         """Send as much as the other end takes. A half-close follows the last byte."""
         try:
             if self.received:

@@ -136,7 +136,7 @@ def _follow(member: Served, url: Url, position: int) -> list[Address]:
     """Return the addresses that have taken the place of a URL, because port 0 changes at each start."""
     try:
         return _addresses([each for each in map(_parse, member.endpoints) if _is_alike(url, each)][position])
-    except (IndexError, ValueError, OSError):  # the member is starting, or its name cannot be resolved
+    except IndexError, ValueError, OSError:  # the member is starting, or its name cannot be resolved
         return []
 
 

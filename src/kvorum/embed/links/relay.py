@@ -18,7 +18,7 @@ from kvorum.embed.links.connection import Connection, Fault, Observer, Resolver
 
 _lock: Final = threading.RLock()
 """All relays share it, so that a fork can take it and then knows all their sockets."""
-_open_relays: Final[set["Relay"]] = set()
+_open_relays: Final[set[Relay]] = set()
 
 
 @final

@@ -57,12 +57,12 @@ class LogHistory(NamedTuple):
     is_restored: bool = False
     """Whether the history is known to have begun with a restore."""
 
-    def until(self, index: int) -> "LogHistory":
+    def until(self, index: int) -> LogHistory:
         """Return the history without the entries after an index."""
         marks = self.marks[: bisect_right(self.marks, (index + 1,))]
         return LogHistory(marks, min(index, self.end), self.is_restored)
 
-    def after_snapshot(self, index: int, term: int, digest: int = UNKNOWN) -> "LogHistory":
+    def after_snapshot(self, index: int, term: int, digest: int = UNKNOWN) -> LogHistory:
         """Return the history up to a snapshot. ``digest`` is that of a restore's data, if it is known."""
         if index <= self.end:
             return self
@@ -71,7 +71,7 @@ class LogHistory(NamedTuple):
         marks = _shortened([*self.marks, *gap, LogMark(index, term, digest)])
         return LogHistory(marks, index, self.is_restored or is_restore)
 
-    def extended(self, entries: Iterable[Entry]) -> "LogHistory":
+    def extended(self, entries: Iterable[Entry]) -> LogHistory:
         """Return the history with the entries that follow its end."""
         if not entries:
             return self
@@ -87,7 +87,7 @@ class LogHistory(NamedTuple):
                 marks.append(LogMark(end, term, digest))
         return LogHistory(tuple(marks[-MAX_MARKS:]), end, self.is_restored)
 
-    def completed_by(self, leader: "LogHistory") -> "LogHistory":
+    def completed_by(self, leader: LogHistory) -> LogHistory:
         """Return the history with what it lacks and the committed history of the member's leader has."""
         last = mark_at(leader.marks, leader.end)
         if last.digest <= EMPTY or last.term != mark_at(self.marks, self.end).term:

@@ -36,7 +36,7 @@ class Promise(NamedTuple):
     committed: int = 0
     """The last committed entry that it had."""
 
-    def merged(self, other: "Promise") -> "Promise":
+    def merged(self, other: Promise) -> Promise:
         """Return all that two observations of one member prove."""
         committed = max(self.committed, other.committed)
         if self.term != other.term:
@@ -226,14 +226,14 @@ class PeerStatus:
         """Whether its Raft runs, or nothing in its own files keeps it from starting."""
         return self.is_running or self.files is FileState.INTACT
 
-    def changed(self, **values: object) -> "PeerStatus":
+    def changed(self, **values: object) -> PeerStatus:
         """Return what ``dataclasses.replace`` does, which takes ten times as long for so many fields."""
         copy = object.__new__(PeerStatus)
         copy.__dict__.update(self.__dict__, **values)
         assert len(copy.__dict__) == len(self.__dict__), "only fields change"
         return copy
 
-    def continues(self, earlier: "PeerStatus") -> bool:
+    def continues(self, earlier: PeerStatus) -> bool:
         """Return whether it is the same process in the same state, except that the logs may have grown."""
         if self.last_index < earlier.last_index or self.promise < earlier.promise:
             return False
@@ -244,19 +244,19 @@ class PeerStatus:
         """Return whether the process has an address of an entry in a member list."""
         return entry is not None and not {self.address, *self.peer_urls}.isdisjoint(entry.peer_urls)
 
-    def has_cluster_of(self, other: "PeerStatus") -> bool:
+    def has_cluster_of(self, other: PeerStatus) -> bool:
         """Return whether both have data with the same cluster ID."""
         return self.cluster_id == other.cluster_id != 0
 
-    def has_id_of(self, other: "PeerStatus") -> bool:
+    def has_id_of(self, other: PeerStatus) -> bool:
         """Return whether both claim to be the same member, so that one of them is a copy."""
         return self.has_cluster_of(other) and self.member_id == other.member_id != 0
 
-    def lets_return(self, other: "PeerStatus") -> bool:
+    def lets_return(self, other: PeerStatus) -> bool:
         """Return whether it has removed a member automatically, and so lets it rejoin."""
         return self.returning.get(other.member_id) == ()
 
-    def fork_from(self, other: "PeerStatus") -> tuple[int, ...]:
+    def fork_from(self, other: PeerStatus) -> tuple[int, ...]:
         """Return the term and index after which a forced start has removed a member, if one has."""
         return self.returning.get(other.member_id, ())
 
@@ -284,7 +284,7 @@ class PeerStatus:
         )
 
     @staticmethod
-    def decode(body: bytes) -> "PeerStatus":
+    def decode(body: bytes) -> PeerStatus:
         """Read a message, and ignore the fields of later releases. Raises ValueError."""
         return _decode(PeerStatus, body)
 
@@ -310,7 +310,7 @@ class JoinRequest:
         return _encode(self)
 
     @staticmethod
-    def decode(body: bytes) -> "JoinRequest":
+    def decode(body: bytes) -> JoinRequest:
         """Read a message, and ignore the fields of later releases. Raises ValueError."""
         return _decode(JoinRequest, body)
 
@@ -327,7 +327,7 @@ class Admitted(NamedTuple):
         return json_text({"cluster_id": self.cluster_id, "members": members}).encode()
 
     @staticmethod
-    def decode(body: bytes) -> "Admitted":
+    def decode(body: bytes) -> Admitted:
         """Read a message. Raises ValueError."""
         found = read_response(body)
         try:

@@ -67,7 +67,7 @@ class MemberFolders:
         return self.snap / layout.DATABASE_FILE
 
     @classmethod
-    def of(cls, root: Path, wal_dir: str) -> "MemberFolders":
+    def of(cls, root: Path, wal_dir: str) -> MemberFolders:
         """Return the folders for ``--data-dir`` and ``--wal-dir``."""
         member = root / layout.MEMBER
         return cls(member, Path(wal_dir) if wal_dir else member / "wal")

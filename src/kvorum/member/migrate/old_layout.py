@@ -136,7 +136,7 @@ def _revision_of(path: Path) -> int | None:
     try:
         with BboltReader(str(path)) as reader:
             keys = reader.last_key(KEY), dict(reader.records(META)).get(SCHEDULED_COMPACT, b"")
-    except (BboltError, FileNotFoundError):
+    except BboltError, FileNotFoundError:
         return None
     return int.from_bytes(max(keys)[:8], "big")
 

@@ -134,7 +134,7 @@ def _set_failpoints() -> None:
                 clock_steps.step(float(terms))
             else:
                 _replace_terms(name, terms)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             _print("invalid")
         else:
             _print(line)

@@ -164,7 +164,7 @@ class Digests:
         try:
             asked = json.loads(request.body)
             revision, index = max(1, int(asked["revision"])), int(asked["applied_index"])
-        except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
+        except ValueError, TypeError, KeyError, OverflowError, RecursionError:
             return error_response(400, "error unmarshalling request")
         if asked.get("is_suspected"):
             self.when_suspected()

@@ -56,7 +56,7 @@ class CheckupService:
         work: FailedWorkReporter,
         writer: WalWriter,
         syncs: SlowSyncs,
-        archiver: "Archiver | None",
+        archiver: Archiver | None,
         audit: AuditFile | None,
         peers: PeerTransport,
     ) -> None:

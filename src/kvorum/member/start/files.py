@@ -52,7 +52,7 @@ def make_private(path: str, log: Logger, *, synced: bool = True) -> None:
 class MemberFiles:
     """The log and snapshot files, as ``Snapshots`` uses them."""
 
-    def __init__(self, config: Config, parts: "MemberParts", sink: SnapshotSink) -> None:
+    def __init__(self, config: Config, parts: MemberParts, sink: SnapshotSink) -> None:
         self._config: Final = config
         self._wal: Final = parts.wal
         self._snapshotter: Final = parts.snapshotter

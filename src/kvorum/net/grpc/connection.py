@@ -112,7 +112,7 @@ class GrpcCall(Stream):
 
     __slots__ = ("connection", "deadline", "on_cancel", "phase")
 
-    connection: "CallConnection"
+    connection: CallConnection
     deadline: float | None
     on_cancel: Callable[[], None] | None
     phase: int
@@ -209,19 +209,19 @@ class CallConnection(asyncio.Protocol):
         """Schedule a flush at the end of this turn of the loop."""
         raise AssertionError(_ABSTRACT)
 
-    def handler_failed(self, call: "UnaryCall | StreamCall", error: Exception) -> None:
+    def handler_failed(self, call: UnaryCall | StreamCall, error: Exception) -> None:
         """Log an unexpected exception of a handler."""
         raise AssertionError(_ABSTRACT)
 
-    def start(self, call: "StreamCall", coroutine: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+    def start(self, call: StreamCall, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run a stream's handler as a task."""
         raise AssertionError(_ABSTRACT)
 
-    def serve_soon(self, call: "StreamCall") -> None:
+    def serve_soon(self, call: StreamCall) -> None:
         """Call ``call.serve`` after the frames that are being handled, or in a later turn."""
         raise AssertionError(_ABSTRACT)
 
-    def do_not_serve(self, call: "StreamCall") -> None:
+    def do_not_serve(self, call: StreamCall) -> None:
         """Undo ``serve_soon``."""
         raise AssertionError(_ABSTRACT)
 
@@ -271,7 +271,7 @@ class CallConnection(asyncio.Protocol):
         self.release(size)
         work()
 
-    def ask_grant(self, stream: Stream, incomplete: "IncompleteMessage") -> None:
+    def ask_grant(self, stream: Stream, incomplete: IncompleteMessage) -> None:
         """Request the window that a stream lacks for a message, and for the end that may follow it.
 
         Requests are granted in order, within the bound.
@@ -297,7 +297,7 @@ class CallConnection(asyncio.Protocol):
             incomplete.granted += size
             self.engine.grant(stream, size)
 
-    def end_grant(self, incomplete: "IncompleteMessage") -> None:
+    def end_grant(self, incomplete: IncompleteMessage) -> None:
         """Release the grant of a message that is complete or abandoned, or its request for one."""
         if self.grants.pop(incomplete, None) is not None or incomplete.granted:
             size, incomplete.granted = incomplete.granted, 0

@@ -210,7 +210,7 @@ def check_binary_metadata(name: str, value: str) -> None:
     """
     try:
         base64.b64decode(value + "=" * (-len(value) % 4), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise StatusError(
             INTERNAL,
             f"malformed binary metadata {quote(value)} in header {quote(name)}: illegal base64 data",

@@ -112,7 +112,7 @@ class GrpcProtocol(CallConnection):
         "open_http",
     )
 
-    def __init__(self, server: "GrpcServer") -> None:
+    def __init__(self, server: GrpcServer) -> None:
         super().__init__(
             server.call_counters, server.options.max_message_bytes, server.memory.grpc_requests.limit
         )
@@ -388,7 +388,7 @@ class GrpcProtocol(CallConnection):
             self.flush_pending = True
             self._loop.call_soon(self.flush)
 
-    def start(self, call: StreamCall, coroutine: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+    def start(self, call: StreamCall, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run a stream's handler as a task."""
         task = self._loop.create_task(coroutine)
         task.add_done_callback(self._handler_ended)
@@ -420,7 +420,7 @@ class GrpcProtocol(CallConnection):
             self.flush_soon()  # which counts the memory of a new handler, even if it has sent nothing
         return bool(self._to_serve)
 
-    def _handler_ended(self, task: "asyncio.Task[None]") -> None:
+    def _handler_ended(self, task: asyncio.Task[None]) -> None:
         drop_cancellation(task)
         self.handlers -= 1
         self._note_calls()

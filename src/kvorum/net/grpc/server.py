@@ -38,7 +38,7 @@ class GrpcServer:
         options: GrpcOptions | None = None,
         logger: logging.Logger | None = None,
         *,
-        alike: "GrpcServer | None" = None,
+        alike: GrpcServer | None = None,
         allows_origin: AllowsOrigin | None = None,
         memory: MemoryBudget | None = None,
     ) -> None:
@@ -88,7 +88,7 @@ class GrpcServer:
         """The number of open connections that have a file descriptor."""
         return len(self.connections) - self.loopbacks
 
-    def protocol(self) -> "GrpcProtocol":
+    def protocol(self) -> GrpcProtocol:
         """Return a protocol object for one new connection."""
         return GrpcProtocol(self)
 
@@ -111,13 +111,13 @@ class GrpcServer:
 
     # -- for GrpcProtocol ----------------------------------------------------------------------------------
 
-    def opened(self, connection: "GrpcProtocol") -> bool:
+    def opened(self, connection: GrpcProtocol) -> bool:
         """Register a new connection. Returns False if the server is shutting down."""
         self.connections[connection] = None
         self.call_counters.connections += 1
         return not self._stopping
 
-    def closed(self, connection: "GrpcProtocol") -> None:
+    def closed(self, connection: GrpcProtocol) -> None:
         """Remove a closed connection."""
         self.connections.pop(connection, None)
         if not self.connections:

@@ -72,7 +72,7 @@ class ClientResponse:
 class Response:
     """An answer whose body is still arriving. It must be closed; ``async with`` does so."""
 
-    def __init__(self, client: "HttpClient", key: Url, connection: ClientConnection) -> None:
+    def __init__(self, client: HttpClient, key: Url, connection: ClientConnection) -> None:
         self._client: Final = client
         self._key: Final = key
         self.connection: Final = connection
@@ -85,7 +85,7 @@ class Response:
         self._has_paused = False
         self._arrived: asyncio.Future[None] | None = None
 
-    async def __aenter__(self) -> "Response":
+    async def __aenter__(self) -> Response:
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -87,7 +87,7 @@ class ClientConnection(asyncio.Protocol):
     """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, lost: Callable[["ClientConnection"], None], address: str
+        self, loop: asyncio.AbstractEventLoop, lost: Callable[[ClientConnection], None], address: str
     ) -> None:
         """``lost`` is called when the connection, once established, is lost. ``address`` is the peer's."""
         self._address: Final = address

@@ -69,7 +69,7 @@ class HttpConnection(asyncio.Protocol):
         "_unread_since",
     )  # fmt: skip
 
-    def __init__(self, server: "HttpServer", loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, server: HttpServer, loop: asyncio.AbstractEventLoop) -> None:
         self._server: Final = server
         self._loop: Final = loop
         self._lanes: Final = scheduler_of(loop)

@@ -37,7 +37,7 @@ class FormError(ValueError):
     """The form can't be parsed. Clients get the text."""
 
 
-def read_form(request: "HttpRequest") -> Form:
+def read_form(request: HttpRequest) -> Form:
     """Return the request's parameters.
 
     Raises:

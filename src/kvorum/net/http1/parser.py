@@ -91,7 +91,7 @@ class RequestParser:
         "request",
     )
 
-    def __init__(self, server: "HttpServer", owner: ParserOwner) -> None:
+    def __init__(self, server: HttpServer, owner: ParserOwner) -> None:
         self._server: Final = server
         self._owner = owner
         self._parser = httptools.HttpRequestParser(self)
@@ -403,7 +403,7 @@ class BodyReader:
 
     __slots__ = ("_ended", "_failed", "_server", "_unread", "_waiter", "held")
 
-    def __init__(self, server: "HttpServer") -> None:
+    def __init__(self, server: HttpServer) -> None:
         self._server: Final = server
         self.held = 0
         self._unread: Final = bytearray()

@@ -30,28 +30,28 @@ ExtraInfo: TypeAlias = Callable[[str], Any]
 class Exchange(Protocol):
     """The connection, as a request sees it. Responses may be sent in any turn of the event loop."""
 
-    def respond(self, request: "HttpRequest", response: "HttpResponse") -> None:
+    def respond(self, request: HttpRequest, response: HttpResponse) -> None:
         """Send the answer."""
 
-    def begin(self, request: "HttpRequest", response: "HttpResponse") -> None:
+    def begin(self, request: HttpRequest, response: HttpResponse) -> None:
         """Send the head of a stream."""
 
-    def send(self, request: "HttpRequest", piece: bytes) -> bool:
+    def send(self, request: HttpRequest, piece: bytes) -> bool:
         """Send a piece of a stream. Returns False if the client should first read what it has."""
 
-    def note_unsent(self, request: "HttpRequest", size: int) -> None:
+    def note_unsent(self, request: HttpRequest, size: int) -> None:
         """Note the memory that the handler holds for the next pieces of a stream."""
 
-    def end(self, request: "HttpRequest", piece: bytes = b"") -> None:
+    def end(self, request: HttpRequest, piece: bytes = b"") -> None:
         """End a stream, with an optional last piece."""
 
-    async def read_body(self, request: "HttpRequest", max_bytes: int) -> bytes:
+    async def read_body(self, request: HttpRequest, max_bytes: int) -> bytes:
         """Return the next piece of a streamed body, or b"" at its end."""
 
     def extra_info(self, name: str) -> Any:
         """Return what the transport knows (``peername``, ``ssl_object``, ``peercert``...), or None."""
 
-    def take_over(self, request: "HttpRequest", protocol: asyncio.Protocol) -> bool:
+    def take_over(self, request: HttpRequest, protocol: asyncio.Protocol) -> bool:
         """Hand the connection to another protocol. Returns False if bytes of the client were lost."""
 
     def attached(self, make: Callable[[ExtraInfo], object]) -> object:

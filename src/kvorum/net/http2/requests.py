@@ -63,7 +63,7 @@ class Request:
         fields = sum(len(name) + len(value) for name, value in self.fields)
         return len(self.scheme) + len(self.authority or "") + fields
 
-    def without_texts(self) -> "Request":
+    def without_texts(self) -> Request:
         """Return the request without the texts whose length a client chooses."""
         short = Request(self.method, "", self.path, None, [], self.content_length)
         short.plan = self.plan

@@ -28,7 +28,7 @@ class Certificate:
 
     @staticmethod
     @lru_cache(CACHED_CERTIFICATES)
-    def parse(der: bytes) -> "Certificate":
+    def parse(der: bytes) -> Certificate:
         """Parse a DER certificate. Raises ValueError, as ``cryptography`` is stricter than OpenSSL."""
         try:
             return Certificate._parse(der)
@@ -36,7 +36,7 @@ class Certificate:
             raise ValueError(str(error)) from None
 
     @staticmethod
-    def _parse(der: bytes) -> "Certificate":
+    def _parse(der: bytes) -> Certificate:
         certificate = load_certificate(der)
         names = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
         common_name = str(names[-1].value) if names else ""

@@ -107,7 +107,7 @@ async def _is_host_of(host: str, names: Sequence[str]) -> tuple[bool, str]:
     for name in plain:
         try:
             found = await addresses(name, 0)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             problem = f"lookup {name}: no such host"
             continue
         if any(address[0] == host for *_, address in found):

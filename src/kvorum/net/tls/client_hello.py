@@ -67,7 +67,7 @@ def parse(data: bytes) -> ClientHello:
                 name = content[5 : 5 + size].decode("ascii", "replace")
             elif kind == 43:
                 versions = tuple(value for (value,) in struct.iter_unpack(">H", content[1 : 1 + content[0]]))
-    except (struct.error, IndexError, ValueError):
+    except struct.error, IndexError, ValueError:
         pass
     return ClientHello(name, versions)
 

@@ -113,7 +113,7 @@ def _prepare(context: ssl.SSLContext, info: TlsInfo) -> None:
         set_cipher_suites(context, info.cipher_suites)
 
 
-def _authorities(context: ssl.SSLContext, info: TlsInfo, purpose: ssl.Purpose) -> "Authorities":
+def _authorities(context: ssl.SSLContext, info: TlsInfo, purpose: ssl.Purpose) -> Authorities:
     """Return the authorities in the file, or without a file the machine's own, which prove no client.
 
     OpenSSL gets them too: a server's alerts depend on them, and it completes the own chain with them. A

@@ -44,7 +44,7 @@ def strict_copy(certificate: bytes) -> bytes:
         (extensions,) = fields(tagged)
         tagged = filled(tagged, filled(extensions, *map(_strict_extension, fields(extensions))))
         return filled(certificate, filled(signed, *others, tagged), *signature)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return certificate  # the parser names the fault
 
 

@@ -38,7 +38,7 @@ class ClientTls:
         self._source: FileSource[ssl.SSLContext] | None = None
 
     @staticmethod
-    def load(info: TlsInfo, log: Logger) -> "ClientTls":
+    def load(info: TlsInfo, log: Logger) -> ClientTls:
         """Load the files, and reload them when they change. Raises TlsError if they cannot be used."""
         cert_file, key_file = info.client_files
 
@@ -55,7 +55,7 @@ class ClientTls:
         return tls
 
     @staticmethod
-    def of(context: ssl.SSLContext) -> "ClientTls":
+    def of(context: ssl.SSLContext) -> ClientTls:
         """Return a ClientTls for a fixed context, without files."""
         return ClientTls(lambda: FileSource((), lambda: context, lambda error: None))
 
@@ -70,7 +70,7 @@ class ClientTls:
             self._source = self._make()
         return self._source
 
-    async def new_handshake(self, server_name: str, address: str) -> "ClientHandshake":
+    async def new_handshake(self, server_name: str, address: str) -> ClientHandshake:
         """Return the protocol for a new connection to ``address``. ``server_name`` is that server's host."""
         context, step = await self.source().fresh(), partial(self._step, address)
         return ClientHandshake(context, self.domain or server_name, step)
@@ -146,7 +146,7 @@ class ClientHandshake(asyncio.Protocol):
         if self._step is not None:
             self._step.cancel()  # it may still wait for a thread
 
-    def _step_ended(self, step: "asyncio.Future[bool]") -> None:
+    def _step_ended(self, step: asyncio.Future[bool]) -> None:
         self._step = None
         if not step.cancelled():
             step.exception()  # a failed connection does not read it

@@ -130,7 +130,7 @@ class ServerTls:
             self._log.warn("failed to reload the revocation list; keeping the old one", error=error)
 
     @staticmethod
-    def load(info: TlsInfo, log: Logger, *, check_addresses: bool = False) -> "ServerTls":
+    def load(info: TlsInfo, log: Logger, *, check_addresses: bool = False) -> ServerTls:
         """Load the files, and reload them when they change. Raises TlsError if they cannot be used."""
         check_pairs(info)
 
@@ -221,7 +221,7 @@ class HandshakeQueue:
         """Whether the listener may accept further connections."""
         return len(self._hellos) < _WAITING_HELLOS
 
-    def add(self, handshake: "PendingHandshake") -> None:
+    def add(self, handshake: PendingHandshake) -> None:
         """Add a new connection. If too many have sent no hello, refuse the oldest of those."""
         self.pending[handshake] = self._silent[handshake] = None
         if len(self._silent) > self._silent_bound:
@@ -231,7 +231,7 @@ class HandshakeQueue:
             loop = asyncio.get_running_loop()
             self._sweeper = loop.call_later(self._seconds, self._sweep, loop)
 
-    def remove(self, handshake: "PendingHandshake") -> None:
+    def remove(self, handshake: PendingHandshake) -> None:
         """Remove a pending connection, and give its place to the next one."""
         del self.pending[handshake]
         self._silent.pop(handshake, None)
@@ -241,7 +241,7 @@ class HandshakeQueue:
         elif self._hellos:
             self._proceed_soon()
 
-    def can_proceed(self, handshake: "PendingHandshake") -> None:
+    def can_proceed(self, handshake: PendingHandshake) -> None:
         """Schedule the next step of a handshake: its ClientHello is complete, or more bytes have arrived."""
         if handshake in self._begun:
             if not self._ready:
@@ -252,13 +252,13 @@ class HandshakeQueue:
             self._hellos[handshake] = None
         self._proceed_soon()
 
-    def quiet_since(self, handshake: "PendingHandshake") -> float:
+    def quiet_since(self, handshake: PendingHandshake) -> float:
         """Return since when a connection has been silent or counts as stalled, or infinity."""
         if handshake in self._silent:
             return handshake.since - handshake.queued_seconds
         return self._begun.get(handshake, inf)
 
-    def spawn(self, task: "asyncio.Task[None]") -> None:
+    def spawn(self, task: asyncio.Task[None]) -> None:
         """Keep a reference to a task until it is done."""
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -279,7 +279,7 @@ class HandshakeQueue:
         handshake.proceed()
         return bool(self._ready or self._hellos)
 
-    def _next(self) -> "PendingHandshake | None":
+    def _next(self) -> PendingHandshake | None:
         """Return whose turn it is. After a batch of hellos, all handshakes that have begun go first."""
         self._batched = self._batched + 1 if self._ready else 0
         loop = asyncio.get_running_loop()
@@ -310,7 +310,7 @@ class HandshakeQueue:
         self._stall_timer = loop.call_at(stalled_at, self._proceed_soon)
         return False
 
-    def _remove_hello(self, handshake: "PendingHandshake") -> None:
+    def _remove_hello(self, handshake: PendingHandshake) -> None:
         del self._hellos[handshake]
         if len(self._hellos) == _WAITING_HELLOS - 1:
             self._on_room()
@@ -345,7 +345,7 @@ class PendingHandshake(asyncio.Protocol):
     def __init__(
         self,
         queue: HandshakeQueue,
-        transport_ready: "Callable[[PendingHandshake], None]",
+        transport_ready: Callable[[PendingHandshake], None],
         *,
         plain: bool = False,
     ) -> None:

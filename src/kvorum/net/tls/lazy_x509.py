@@ -23,7 +23,7 @@ else:
 _THIS_PACKAGE: Final = re.compile(r"kvorum\.net\.tls\.")
 
 
-def load_certificate(der: bytes) -> "x509.Certificate":
+def load_certificate(der: bytes) -> x509.Certificate:
     """Parse a certificate. Raises ValueError.
 
     ``cryptography`` warns about certificates that Go accepts, such as one with the serial number 0. Warnings

@@ -29,7 +29,7 @@ class RevocationList:
         """Why the present file cannot replace this list, or "" if nothing has failed."""
 
     @staticmethod
-    def load(path: str) -> "RevocationList":
+    def load(path: str) -> RevocationList:
         """Read a file. Raises TlsError."""
         data = read_file(path)
         if not data.startswith(_DER_SEQUENCE):

@@ -445,9 +445,7 @@ def _on_no_lease(key: bytes) -> rpc_pb2.Compare:
     return rpc_pb2.Compare(key=key, target=rpc_pb2.Compare.LEASE, result=rpc_pb2.Compare.EQUAL, lease=0)
 
 
-def _created(
-    key: bytes, end: bytes, result: "rpc_pb2.Compare.CompareResult", revision: int
-) -> rpc_pb2.Compare:
+def _created(key: bytes, end: bytes, result: rpc_pb2.Compare.CompareResult, revision: int) -> rpc_pb2.Compare:
     """Return the comparison of the revision that created a key, which is 0 if it does not exist."""
     return rpc_pb2.Compare(
         key=key, range_end=end, target=rpc_pb2.Compare.CREATE, result=result, create_revision=revision

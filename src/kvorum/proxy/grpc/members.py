@@ -93,7 +93,7 @@ class ClusterProxy:
                 value = json.loads(pair.value)
                 name = json.loads(value["Metadata"])["name"]
                 members.append(rpc_pb2.Member(name=str(name), clientURLs=[str(value["Addr"])]))
-            except (ValueError, KeyError, TypeError):
+            except ValueError, KeyError, TypeError:
                 continue  # the key is not a proxy's registration
         return members
 

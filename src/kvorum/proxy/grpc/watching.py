@@ -269,7 +269,7 @@ class WatchProxy:
             del self._upstream_watches[key]
 
 
-def _stream_of(watcher: ClientWatcher) -> "_ClientStream":
+def _stream_of(watcher: ClientWatcher) -> _ClientStream:
     assert isinstance(watcher.stream, _ClientStream)
     return watcher.stream
 

@@ -10,6 +10,6 @@ def waited_for_cpu() -> float | None:
     try:
         with open("/proc/thread-self/schedstat", "rb", buffering=0) as file:
             _, waited_ns, turns = map(int, file.read().split())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return waited_ns / 1e9 if turns else None

@@ -60,7 +60,7 @@ def _free_with_reserve(path: str | Path | int, unused_bytes: int) -> int:
             return 0  # the root of a user namespace is an ordinary user to the file system
         kept_for_metadata = int(Path(f"/sys/fs/ext4/{name}/reserved_clusters").read_text())
         return unused_bytes - kept_for_metadata * os.statvfs(path).f_frsize
-    except (OSError, AttributeError):  # another file system, or another operating system
+    except OSError, AttributeError:  # another file system, or another operating system
         return 0
 
 

@@ -71,6 +71,6 @@ class PeerNotes:
                     empty = Note(member.id)
                 elif answer.status == 200 and (note := decode(answer.body)).member_id == member.id:
                     return note
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 continue
         return empty

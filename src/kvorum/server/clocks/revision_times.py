@@ -78,7 +78,7 @@ class RevisionTimes:
         for column, value in zip(self._columns, row, strict=True):
             column.append(value)
 
-    def copy(self, start: int = 0, stop: int | None = None) -> "RevisionTimes":
+    def copy(self, start: int = 0, stop: int | None = None) -> RevisionTimes:
         """Return a table with some of the rows."""
         copied = RevisionTimes(self._most_rows)
         for target, column in zip(copied._columns, self._columns, strict=True):

@@ -19,7 +19,7 @@ class ClockReading(NamedTuple):
     offset: int
     """The wall time minus the monotonic time, in milliseconds. Two readings differ in it only by steps."""
 
-    def time_of(self, before: "ClockReading") -> int:
+    def time_of(self, before: ClockReading) -> int:
         """Return the time of a former reading by the present clock."""
         return max(1, before.time_ms + self.offset - before.offset)
 

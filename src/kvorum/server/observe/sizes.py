@@ -11,9 +11,7 @@ from kvorum.server.reads.reader import Reader
 from kvorum.storage.mvcc.maintenance.sizes import SizeWalk
 
 
-async def sizes(
-    reader: Reader, key: bytes, range_end: bytes, owner: object
-) -> AsyncGenerator[SizesResponse, None]:
+async def sizes(reader: Reader, key: bytes, range_end: bytes, owner: object) -> AsyncGenerator[SizesResponse]:
     """Yield the sizes of the keys in the range of a request. Each item is one step in the lane ``long``."""
     end = None if range_end == b"\0" else range_end or key + b"\0"
     walk = SizeWalk(reader.store, key, end)

@@ -65,7 +65,7 @@ class _Awaited(Generic[T]):
 
     request_bytes: Final = 0  # the coroutine may count it
 
-    def __init__(self, client: object, begin: Callable[[], Steps[T]], reads: "LongReads") -> None:
+    def __init__(self, client: object, begin: Callable[[], Steps[T]], reads: LongReads) -> None:
         self._reads: Final = reads
         self.client: Final = client
         self.value: Final[asyncio.Future[T]] = asyncio.get_running_loop().create_future()

@@ -402,7 +402,7 @@ class SnapshotSource:
             file = self._new_file(room)
             try:
                 exported, v2 = await export(file)
-            except (Exception, asyncio.CancelledError):
+            except Exception, asyncio.CancelledError:
                 _close_in_thread(file)
                 raise
         pieces = partial(_pieces_of_file, file.fileno(), exported.size)
@@ -584,7 +584,7 @@ class SnapshotSink:
         for index in [index for index in self._prepared if index <= self._store.applied.index]:
             self.discard(index)
 
-    def _remove(self, received: "_ReceivedStore") -> None:
+    def _remove(self, received: _ReceivedStore) -> None:
         received.database.dispose()
         received.loaded.clear_gradually()
         _remove(received.database.path, lock_path(received.database.path))
@@ -603,7 +603,7 @@ class SnapshotSink:
 
     async def _receive(
         self, snapshot: Snapshot, pieces: AsyncIterator[bytes], keep_v2: bool, direct: bool
-    ) -> "_ReceivedStore":
+    ) -> _ReceivedStore:
         await self._in_thread(check_not_replaced, self._directory)
         directory = await self._in_thread(tempfile.mkdtemp, "", TEMPORARY_PREFIX, self._directory)
         source, message, target = (os.path.join(directory, name) for name in ("db", "message", "lmdb"))
@@ -633,7 +633,7 @@ class SnapshotSink:
         finally:
             await self._in_thread(_remove_directory, directory, source, message, target)
 
-    def _open(self, path: str) -> "_ReceivedStore":
+    def _open(self, path: str) -> _ReceivedStore:
         """Open a received database and load everything that the member keeps in memory; runs in a thread.
 
         Raises:

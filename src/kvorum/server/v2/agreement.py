@@ -355,7 +355,7 @@ class TreeAgreement:
             position = int(fields["log_index"]), int(fields["v2_index"])
             hashes = str(fields["values"]), str(fields["nodes"])
             return TreeSummary(*position, bool(fields["is_unused"]), *hashes)
-        except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
+        except ValueError, TypeError, KeyError, OverflowError, RecursionError:
             return None
 
     async def _ask(self, member: MemberInfo, action: str, log_index: int = 0) -> bytes:
@@ -380,7 +380,7 @@ class TreeAgreement:
         try:
             asked = json.loads(request.body)
             to, action, log_index = asked["to"], asked["action"], int(asked["log_index"])
-        except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
+        except ValueError, TypeError, KeyError, OverflowError, RecursionError:
             return error_response(400, "error unmarshalling request")
         if to != cluster.local_id or action not in (_LOOK, _HASH, _HOLD, _REPAIR):
             return error_response(400, "the request is for another member or another release")

@@ -55,12 +55,12 @@ class Version:
         return f"{self.major}.{self.minor}.{self.patch}"
 
     @property
-    def of_cluster(self) -> "Version":
+    def of_cluster(self) -> Version:
         """The version without its patch number."""
         return Version(self.major, self.minor)
 
     @property
-    def previous(self) -> "Version":
+    def previous(self) -> Version:
         """The cluster version before this one, to which a cluster can be downgraded."""
         return Version(self.major, self.minor - 1)
 

@@ -19,7 +19,7 @@ def request_of(entry: Entry) -> InternalRaftRequest:
     """Return the request of an entry. Raises ViolationError if members of etcd may read it differently."""
     try:
         request = InternalRaftRequest.FromString(entry.data)
-    except (DecodeError, UnicodeDecodeError):
+    except DecodeError, UnicodeDecodeError:
         request = InternalRaftRequest()
         _read_fields(request, entry.data)
         return request

@@ -92,7 +92,7 @@ class _Branch:
     """The chosen branch of a transaction: the operations to run, with the branches of nested transactions."""
 
     succeeded: bool
-    operations: "Sequence[RequestOp | _Branch]"
+    operations: Sequence[RequestOp | _Branch]
 
     def all(self) -> Iterator[RequestOp]:
         """Yield all operations in order, including those of nested transactions."""

@@ -53,12 +53,12 @@ SAMPLE: Final = 8
 """A member's own invariants are checked once in this many steps."""
 
 
-def raft_of(running: "Running") -> Raft:
+def raft_of(running: Running) -> Raft:
     """Return the Raft state machine of a member."""
     return running.parts.raft.core
 
 
-def _is_idle(running: "Running") -> bool:
+def _is_idle(running: Running) -> bool:
     """Return whether the Ready loop of a member has done all its work."""
     return not (running.parts.raft.has_ready() or running.failed.done())
 
@@ -131,7 +131,7 @@ class _LastCheck:
 class RaftChecker:
     """Checks the invariants of all members (see the module)."""
 
-    def __init__(self, trace: Trace, members: dict[int, "SimulatedMember"], founders: int) -> None:
+    def __init__(self, trace: Trace, members: dict[int, SimulatedMember], founders: int) -> None:
         self._trace: Final = trace
         self._members = members
         self._founders: Final = founders
@@ -149,7 +149,7 @@ class RaftChecker:
 
     # --- steps of a member ----------------------------------------------------------------------------------
 
-    def check(self, member: "SimulatedMember") -> None:
+    def check(self, member: SimulatedMember) -> None:
         """Check a member after one of its steps."""
         running = member.running
         if running is None:
@@ -186,14 +186,14 @@ class RaftChecker:
             self._commits(member, raft, seen)
         seen.config = raft.config
 
-    def _own_invariants(self, member: "SimulatedMember", running: "Running") -> None:
+    def _own_invariants(self, member: SimulatedMember, running: Running) -> None:
         try:
             running.parts.raft.check_invariants()
             running.parts.wal.check_invariants()
         except AssertionError as error:
             raise ViolationError("member-invariants", f"{member.name}: {error!r}") from error
 
-    def _log_matching(self, member: "SimulatedMember", raft: Raft, seen: _LastCheck) -> None:
+    def _log_matching(self, member: SimulatedMember, raft: Raft, seen: _LastCheck) -> None:
         log = raft.log
         terms = seen.terms
         for index in range(log.last_index, log.offset, -1):
@@ -213,7 +213,7 @@ class RaftChecker:
             if terms.pop(index, None) is None:
                 break
 
-    def _one_change_at_a_time(self, member: "SimulatedMember", raft: Raft, index: int) -> None:
+    def _one_change_at_a_time(self, member: SimulatedMember, raft: Raft, index: int) -> None:
         """Check that the previous membership change was committed before this one (thesis §4.1)."""
         log = raft.log
         if raft.role != LEADER:
@@ -225,7 +225,7 @@ class RaftChecker:
                     f"{member.name} logs a membership change at {index}, while {before} is not committed",
                 )
 
-    def _new_leader(self, member: "SimulatedMember", raft: Raft) -> None:
+    def _new_leader(self, member: SimulatedMember, raft: Raft) -> None:
         self.leaders[raft.term] = member.id
         self._trace.note(f"{member.name} leads term {raft.term}")
         log = raft.log
@@ -248,7 +248,7 @@ class RaftChecker:
                 "election-safety", f"{voter:x} votes for {before:x} and for {candidate:x} in term {term}"
             )
 
-    def _commits(self, member: "SimulatedMember", raft: Raft, seen: _LastCheck) -> None:
+    def _commits(self, member: SimulatedMember, raft: Raft, seen: _LastCheck) -> None:
         log = raft.log
         for index in range(max(seen.committed, log.offset) + 1, log.committed + 1):
             term = log.term(index)
@@ -265,7 +265,7 @@ class RaftChecker:
             self._on_majority(member, raft, log.committed, seen)
         seen.committed = log.committed
 
-    def _on_majority(self, member: "SimulatedMember", raft: Raft, index: int, seen: _LastCheck) -> None:
+    def _on_majority(self, member: SimulatedMember, raft: Raft, index: int, seen: _LastCheck) -> None:
         term = raft.log.term(index)
         on_disk = {m for m, held in self.held.items() if held.has(index, term)}
         # If the member committed and applied in one step, the entry itself may have changed the
@@ -281,7 +281,7 @@ class RaftChecker:
 
     # --- messages -----------------------------------------------------------------------------------------
 
-    def sent(self, member: "SimulatedMember", message: Message) -> None:
+    def sent(self, member: SimulatedMember, message: Message) -> None:
         """Check a message that a member sends."""
         self.messages += 1
         kind = message.type
@@ -297,13 +297,13 @@ class RaftChecker:
         elif kind == MSG_READ_INDEX and message.from_ == member.id and member.running is not None:
             self._is_new_read(member, raft_of(member.running).term, message.entries[0].data)
 
-    def _is_new_read(self, member: "SimulatedMember", term: int, context: bytes) -> None:
+    def _is_new_read(self, member: SimulatedMember, term: int, context: bytes) -> None:
         """Check the context of a ReadIndex request. In a later term, others may forward a request back."""
         if self._read_terms.get(context) == term:
             raise ViolationError("read-context", f"{member.name} asks twice with the context {context.hex()}")
         self._read_terms.setdefault(context, term)
 
-    def _is_held(self, member: "SimulatedMember", held: SyncedLog, message: Message) -> None:
+    def _is_held(self, member: SimulatedMember, held: SyncedLog, message: Message) -> None:
         """Check that the member has synced the entry in the message's term or later.
 
         The message may be sent when a new leader has already replaced the entry. That is safe: the members
@@ -330,7 +330,7 @@ class RaftChecker:
                 f" {held.last} and {held.term}",
             )
 
-    def _is_durable(self, member: "SimulatedMember", held: SyncedLog, term: int, vote: int) -> None:
+    def _is_durable(self, member: SimulatedMember, held: SyncedLog, term: int, vote: int) -> None:
         if (held.term == term and held.vote != vote) or held.term < term:
             raise ViolationError(
                 "persist-before-send",
@@ -340,13 +340,13 @@ class RaftChecker:
 
     # --- the disk -----------------------------------------------------------------------------------------
 
-    def durable(self, member: "SimulatedMember", batches: Sequence[WrittenBatch]) -> None:
+    def durable(self, member: SimulatedMember, batches: Sequence[WrittenBatch]) -> None:
         """Record the batches of a finished sync."""
         held = self.held[member.id]
         for written in batches:
             held.add(written)
 
-    def syncs_database(self, member: "SimulatedMember", index: int) -> None:
+    def syncs_database(self, member: SimulatedMember, index: int) -> None:
         """Check a member that begins to make its database durable up to a log index."""
         if index and not self.held[member.id].has(index, self.applied[index][0]):
             raise ViolationError(
@@ -354,7 +354,7 @@ class RaftChecker:
                 f"{member.name} syncs its database at {index}, which its log on disk lacks",
             )
 
-    def started(self, member: "SimulatedMember", is_durable: bool) -> None:
+    def started(self, member: SimulatedMember, is_durable: bool) -> None:
         """Check a restarted member. ``is_durable``: no power cut can undo what it has recovered."""
         running = member.running
         assert running is not None, "the member is down"
@@ -377,13 +377,13 @@ class RaftChecker:
         self._still_committed(member)
 
     def _recovered(
-        self, member: "SimulatedMember", before: SyncedLog, found: SyncedLog, is_durable: bool
+        self, member: SimulatedMember, before: SyncedLog, found: SyncedLog, is_durable: bool
     ) -> None:
         self._compare(member, before, found)
         if is_durable:
             self.held[member.id] = found
 
-    def _compare(self, member: "SimulatedMember", before: SyncedLog, found: SyncedLog) -> None:
+    def _compare(self, member: SimulatedMember, before: SyncedLog, found: SyncedLog) -> None:
         """Check that a member recovered what it had synced, or what an unfinished write replaced it with."""
         if found.term < before.term or (
             found.term == before.term and before.vote != NONE and found.vote != before.vote
@@ -400,7 +400,7 @@ class RaftChecker:
                 f" {found.last_term}/{found.last}",
             )
 
-    def _still_committed(self, member: "SimulatedMember") -> None:
+    def _still_committed(self, member: SimulatedMember) -> None:
         """Check that members without the newest committed entry on disk cannot form a quorum.
 
         Every founder writes the first entries by itself, so they are never lost.
@@ -427,7 +427,7 @@ class RaftChecker:
 
     # --- the state machine --------------------------------------------------------------------------------
 
-    def apply(self, member: "SimulatedMember", entry: Entry) -> bool:
+    def apply(self, member: SimulatedMember, entry: Entry) -> bool:
         """Check an entry that a member applies. Returns whether this member is the first to apply it."""
         running = member.running
         assert running is not None, "the member is down"
@@ -449,11 +449,11 @@ class RaftChecker:
             raise ViolationError("state-machine-safety", f"{member.name} applies what is not committed")
         return first
 
-    def installed(self, member: "SimulatedMember", index: int) -> None:
+    def installed(self, member: SimulatedMember, index: int) -> None:
         """Record that a member replaced its state with a snapshot."""
         self._seen[member.id].applied = index
 
-    def configured(self, member: "SimulatedMember", index: int) -> None:
+    def configured(self, member: SimulatedMember, index: int) -> None:
         """Compare a member's configuration at ``index`` with that of the other members.
 
         The log begins with one entry for each founder. Founders have the whole configuration before they

@@ -79,7 +79,7 @@ Answered = Callable[[Outcome], None]
 class Connection:
     """Carries one client's requests to members, and their responses back."""
 
-    def __init__(self, cluster: "SimulatedCluster", dice: random.Random) -> None:
+    def __init__(self, cluster: SimulatedCluster, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
         self.token = ""
@@ -94,8 +94,8 @@ class Connection:
 
     async def ask(
         self,
-        member: "SimulatedMember",
-        work: Callable[["Running", Answered], None],
+        member: SimulatedMember,
+        work: Callable[[Running, Answered], None],
         patience_seconds: float,
     ) -> Outcome:
         """Run ``work`` inside a member and return the outcome."""
@@ -126,7 +126,7 @@ class Connection:
 
     async def call(
         self,
-        member: "SimulatedMember",
+        member: SimulatedMember,
         method: str,
         body: bytes,
         patience_seconds: float,
@@ -136,7 +136,7 @@ class Connection:
         """Call a method of a member's API. Cancel the call after ``patience_seconds``, as gRPC clients do."""
         asked: list[tuple[Running, Call]] = []
 
-        def work(running: "Running", answered: Answered) -> None:
+        def work(running: Running, answered: Answered) -> None:
             def answer(error: str, response: bytes) -> None:
                 if running.process.alive:
                     self.on_answer(running)
@@ -161,7 +161,7 @@ class SimulatedClient:
 
     def __init__(
         self,
-        cluster: "SimulatedCluster",
+        cluster: SimulatedCluster,
         name: str,
         dice: random.Random,
         *,
@@ -188,9 +188,7 @@ class SimulatedClient:
             if self._only_reads or not outcome.decided or outcome.refused or dice.random() < 0.05:
                 self._member = dice.randrange(1 << 30)
 
-    async def do(
-        self, kind: str, request: ProtobufMessage, member: "SimulatedMember | None" = None
-    ) -> Outcome:
+    async def do(self, kind: str, request: ProtobufMessage, member: SimulatedMember | None = None) -> Outcome:
         """Send a request to a member, and report the outcome to the oracle."""
         cluster = self._cluster
         oracle, trace, loop = cluster.oracle, cluster.trace, cluster.loop

@@ -45,7 +45,7 @@ POLL_SECONDS: Final = 0.2
 class MembershipFaults:
     """Proposes random membership changes during the storm."""
 
-    def __init__(self, cluster: "SimulatedCluster", dice: random.Random) -> None:
+    def __init__(self, cluster: SimulatedCluster, dice: random.Random) -> None:
         self._cluster = cluster
         self._dice: Final = dice
         self._waiting: Final[dict[int, tuple[SimulatedMember, MemberInfo]]] = {}

@@ -21,7 +21,7 @@ class Nemesis:
 
     membership_type = MembershipFaults
 
-    def __init__(self, cluster: "SimulatedCluster", dice: random.Random) -> None:
+    def __init__(self, cluster: SimulatedCluster, dice: random.Random) -> None:
         self._cluster = cluster
         self._dice: Final = dice
         self._membership_faults: Final = self.membership_type(cluster, dice)

@@ -11,7 +11,7 @@ class SimulatedTls:
     def __init__(self) -> None:
         self.handshake_seconds = 0.001
 
-    async def new_handshake(self, _server_name: str, _address: str) -> "_Handshake":
+    async def new_handshake(self, _server_name: str, _address: str) -> _Handshake:
         """Return the protocol for a new connection."""
         return _Handshake(self.handshake_seconds)
 

@@ -22,7 +22,7 @@ class DeadlockError(Exception):
 class _InstantSelector:
     """Replaces asyncio's selector: advances the clock instead of waiting."""
 
-    def __init__(self, loop: "SimulatedLoop") -> None:
+    def __init__(self, loop: SimulatedLoop) -> None:
         self._loop: Final = loop
         self._turns = 0
 
@@ -70,7 +70,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
 
     def _make_task(
         self, loop: asyncio.AbstractEventLoop, coroutine: Any, /, **options: Any
-    ) -> "asyncio.Task[Any]":
+    ) -> asyncio.Task[Any]:
         """Make a task and keep a reference until it is done. The calls of a crashed member never finish."""
         task = asyncio.Task(coroutine, loop=loop, **options)
         self._tasks[task] = None

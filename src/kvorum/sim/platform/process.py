@@ -32,7 +32,7 @@ class Environment(Protocol):
     """The world outside a process: other members, threads and programs."""
 
     async def dial(
-        self, process: "Process", factory: Callable[[], asyncio.Protocol], host: str
+        self, process: Process, factory: Callable[[], asyncio.Protocol], host: str
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         """Open a connection to a host. Raises OSError."""
 

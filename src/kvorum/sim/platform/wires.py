@@ -42,7 +42,7 @@ class Wires:
     """All open connections."""
 
     def __init__(
-        self, network: "Network", dice: random.Random, find: Callable[[str], "SimulatedMember | None"]
+        self, network: Network, dice: random.Random, find: Callable[[str], SimulatedMember | None]
     ) -> None:
         """``find`` returns the member at a host name."""
         self.network: Final = network
@@ -53,7 +53,7 @@ class Wires:
         self.ends: Final[dict[ConnectionEnd, None]] = {}
 
     async def dial(
-        self, caller: "SimulatedMember", process: Process, factory: Callable[[], asyncio.Protocol], host: str
+        self, caller: SimulatedMember, process: Process, factory: Callable[[], asyncio.Protocol], host: str
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         """Open a connection to the member at ``host``.
 
@@ -98,13 +98,13 @@ class Wires:
         end.open(protocol)
         return end, protocol
 
-    def _is_cut(self, sender: "SimulatedMember", receiver: "SimulatedMember") -> bool:
+    def _is_cut(self, sender: SimulatedMember, receiver: SimulatedMember) -> bool:
         network = self.network
         return network.is_cut(sender.address, receiver.address) or network.is_cut(
             receiver.address, sender.address
         )
 
-    def process_ended(self, member: "SimulatedMember", *, power: bool) -> None:
+    def process_ended(self, member: SimulatedMember, *, power: bool) -> None:
         """End the connections of a dead process.
 
         The other members soon notice. If the machine lost power, they notice by TCP's keepalive.
@@ -124,9 +124,9 @@ class ConnectionEnd(asyncio.Transport):
     Invariant: a timer runs exactly while ``_sent`` holds data and the other side reads.
     """
 
-    other: "ConnectionEnd"
+    other: ConnectionEnd
 
-    def __init__(self, wires: Wires, member: "SimulatedMember", process: Process) -> None:
+    def __init__(self, wires: Wires, member: SimulatedMember, process: Process) -> None:
         super().__init__()
         self.member: Final = member
         self.process: Final = process

@@ -194,7 +194,7 @@ class LongRequest:
     __slots__ = ("_applier", "_number", "_result_of", "_returned", "_steps")
 
     def __init__(
-        self, applier: "Applier", number: int, steps: Steps[T], result_of: Callable[[T], Result]
+        self, applier: Applier, number: int, steps: Steps[T], result_of: Callable[[T], Result]
     ) -> None:
         self._applier: Final = applier
         self._number: Final = number

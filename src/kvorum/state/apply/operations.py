@@ -198,7 +198,7 @@ class TxnOp(KvOp):
         """Roughly the memory of this object, without its keys and values and without nested transactions."""
         return _OPERATION_MEMORY_BYTES * (len(self.compares) + len(self.success) + len(self.failure))
 
-    def with_nested(self) -> "Iterator[TxnOp]":
+    def with_nested(self) -> Iterator[TxnOp]:
         """Yield this transaction and all transactions nested in its branches, the outermost first."""
         waiting = [self]
         while waiting:

@@ -39,7 +39,7 @@ class Coverage:
         self._mark: Final = object()
         """Stands for this object in ``KeySet.covered``, which may be kept for longer."""
 
-    def equals(self, other: "Coverage") -> bool:
+    def equals(self, other: Coverage) -> bool:
         """Return whether both have the same keys."""
         return self._begins == other._begins and self._ends == other._ends
 

@@ -114,7 +114,7 @@ def _tested(method: str, private: Any, public: Any) -> JwtKeys:
             warnings.simplefilter("ignore", InsecureKeyLengthWarning)  # the caller reports it once
         if signing is not None:
             jwt.encode({}, signing)
-    except (jwt.PyJWTError, ValueError, TypeError):
+    except jwt.PyJWTError, ValueError, TypeError:
         raise TokenOptionsError(f"auth: the key cannot be used for {method}") from None
     return JwtKeys(method, signing, verifying, is_weak)
 
@@ -131,7 +131,7 @@ def _check_kind(method: str, private: object, public: object) -> None:
 def _load(path: str, load: Callable[..., Any], *arguments: Any) -> Any:
     try:
         return load(*arguments)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise TokenOptionsError(f"auth: a key file has no valid PEM key: {path}") from None
 
 
@@ -187,7 +187,7 @@ class JwtTokens:
         """Return the token's user, with the revision at which the token was issued; None if it is invalid."""
         try:
             identity, not_before, expires_at = _verify(self._keys, token)
-        except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
+        except jwt.PyJWTError, ValueError, TypeError, RecursionError:
             return None
         if identity.revision < max(self._all_valid_from, self._valid_from.get(identity.username, 0)):
             return None
@@ -204,7 +204,7 @@ class JwtTokens:
         with suppress(jwt.PyJWTError, ValueError, TypeError, RecursionError, OverflowError):
             try:
                 _verify(self._keys, token)
-            except (jwt.InvalidSignatureError, jwt.InvalidAlgorithmError):
+            except jwt.InvalidSignatureError, jwt.InvalidAlgorithmError:
                 expires_at = jwt.decode(token, options={"verify_signature": False}).get("exp", math.inf)
                 return bool(expires_at - self._ttl_seconds >= self._keys_since)
         return False

@@ -26,7 +26,7 @@ class _Node:
 
     __slots__ = ("begin", "children", "end", "is_red", "parent", "reach")
 
-    def __init__(self, begin: bytes, end: bytes, parent: "_Node | None") -> None:
+    def __init__(self, begin: bytes, end: bytes, parent: _Node | None) -> None:
         self.begin: Final = begin
         self.end: Final = end
         self.parent = parent

@@ -159,7 +159,7 @@ class Lessor:
             if remaining > 0:
                 self._remaining[name] = min(remaining, MAX_LEASE_TTL_SECONDS)
 
-    def restore(self, loaded: "Lessor") -> None:
+    def restore(self, loaded: Lessor) -> None:
         """Exchange the leases and their keys with a lessor that has loaded them from a snapshot.
 
         This lessor is then not primary. Its table must have the snapshot's records. Source: etcd
@@ -321,7 +321,7 @@ class Lessor:
         """Return the keys attached to a lease, in order."""
         return self.attached(lease_id).page(b"", None)
 
-    def key_pages(self, lease_id: int, limit: int) -> Generator[list[bytes], None, None]:
+    def key_pages(self, lease_id: int, limit: int) -> Generator[list[bytes]]:
         """Yield the same keys in pages, as they were before the first page. Changes may follow each page.
 
         The caller must not continue after ``restore``, because another thread frees the old keys. If it

@@ -53,7 +53,7 @@ class CatchUp:
         "with_room",
     )
 
-    def __init__(self, hub: "WatchHub", history: History, deliverer: Deliverer, work: WorkLimits) -> None:
+    def __init__(self, hub: WatchHub, history: History, deliverer: Deliverer, work: WorkLimits) -> None:
         self._hub: Final = hub
         self._history: Final = history
         self._deliverer: Final = deliverer

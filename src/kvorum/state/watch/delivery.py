@@ -75,7 +75,7 @@ class Deliverer:
 
     __slots__ = ("_damage", "_failed", "_history", "_hub", "_work")
 
-    def __init__(self, hub: "WatchHub", history: History, work: WorkLimits) -> None:
+    def __init__(self, hub: WatchHub, history: History, work: WorkLimits) -> None:
         self._hub: Final = hub
         self._history: Final = history
         self._work: Final = work

@@ -42,7 +42,7 @@ class ProgressTimer:
 
     __slots__ = ("_closed", "_due", "_hub", "_interval", "_jitter", "_order")
 
-    def __init__(self, hub: "WatchHub", interval_seconds: float, jitter: Callable[[], float]) -> None:
+    def __init__(self, hub: WatchHub, interval_seconds: float, jitter: Callable[[], float]) -> None:
         self._hub: Final = hub
         self._interval: Final = max(interval_seconds, MIN_WATCH_PROGRESS_INTERVAL_SECONDS)
         self._jitter: Final = jitter
@@ -57,7 +57,7 @@ class ProgressTimer:
     def __bool__(self) -> bool:
         return len(self._due) > 0
 
-    def add(self, stream: "WatchStream", now: float) -> None:
+    def add(self, stream: WatchStream, now: float) -> None:
         """Begin a stream's ticks, if this is its first watch that requests notifications."""
         if stream.progress_interval:
             return
@@ -65,7 +65,7 @@ class ProgressTimer:
         ticks = int((now - stream.opened_at) / interval)
         self._schedule(stream, stream.opened_at + (ticks + 1) * interval)
 
-    def _schedule(self, stream: "WatchStream", at: float) -> None:
+    def _schedule(self, stream: WatchStream, at: float) -> None:
         self._order += 1
         heappush(self._due, (at, self._order, stream))
 
@@ -101,7 +101,7 @@ class ProgressTimer:
                 interval = stream.progress_interval
                 self._schedule(stream, (due if due + interval > now else now) + interval)
 
-    def notify_now(self, stream: "WatchStream") -> None:
+    def notify_now(self, stream: WatchStream) -> None:
         """Queue a notification for a stream's synced watches, even for those with recent events.
 
         Skips those with events of the newest revision, which old Go clients would request again.
@@ -114,7 +114,7 @@ class ProgressTimer:
         while stream.unreported:
             self._notify(stream)
 
-    def _notify(self, stream: "WatchStream") -> None:
+    def _notify(self, stream: WatchStream) -> None:
         hub = self._hub
         revision = hub.delivered_revision
         header = hub.header(revision)

@@ -77,7 +77,7 @@ class WatchStream:
         "watchers",
     )
 
-    def __init__(self, hub: "WatchHub", opened_at: float, client: object) -> None:
+    def __init__(self, hub: WatchHub, opened_at: float, client: object) -> None:
         self._hub: Final = hub
         self._client: Final = client
         self.opened_at: Final = opened_at

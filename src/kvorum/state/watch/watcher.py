@@ -68,7 +68,7 @@ class Watcher:
 
     def __init__(
         self,
-        stream: "WatchStream",
+        stream: WatchStream,
         watch_id: int,
         key: bytes,
         end: bytes | None,

@@ -27,8 +27,6 @@ report success the next time. The backend is then unusable, each call raises Bac
 must stop. The disk holds the last durable commit.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager

@@ -8,8 +8,6 @@ if it has a table ``meta``, all records of that table can be counted, neither of
 no table begins with a record that has a checksum.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

@@ -471,7 +471,7 @@ class KeyIndex:
         self._live = KeySet.of(self._head)
         self._dead = KeySet.of([key for key in interruptible(self._past) if key not in self._head])
 
-    def swap_contents(self, other: "KeyIndex") -> None:
+    def swap_contents(self, other: KeyIndex) -> None:
         """Exchange all keys with another index."""
         self._head, other._head = other._head, self._head
         self._past, other._past = other._past, self._past

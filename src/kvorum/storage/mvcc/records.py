@@ -14,8 +14,6 @@ table (``file_format.py``). A read raises DamagedDatabaseError in these cases:
 Tools also read files of older formats. Of their records, only the order and the count can be checked.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterable, Iterator

@@ -5,8 +5,6 @@ scan began. Compactions at a later revision wait until the scan is closed. If a 
 replaces the store, the scan raises ``StoreReplacedError``, and its reader must begin again.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, final

@@ -20,8 +20,6 @@ record in the tree; every record has a revision in the index, except those that 
 to delete; the backend's ``key_value_bytes`` is the size of all records; the index's own invariants hold.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext

@@ -11,8 +11,6 @@ LMDB's memory map grows before it can fill, because a full map would invalidate 
 Committing without syncing would save no writes, since LMDB can reuse no freed page until the next sync.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, final
 

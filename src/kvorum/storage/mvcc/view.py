@@ -1,7 +1,5 @@
 """Reads of the store: range results and ``ReadView``, the store at its current revision."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, TypedDict, final
 
 from kvorum.base.steps import finish

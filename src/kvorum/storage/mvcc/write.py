@@ -1,7 +1,5 @@
 """Write transactions of the store."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, Unpack, final
 
 import lmdb

@@ -120,7 +120,7 @@ class BboltReader:
         """Unmap the file."""
         self._map.close()
 
-    def __enter__(self) -> "BboltReader":
+    def __enter__(self) -> BboltReader:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -58,7 +58,7 @@ class ExportResult:
     revision: int
 
     @classmethod
-    def of(cls, view: CommittedTables, size: int, v2_bytes: int) -> "ExportResult":
+    def of(cls, view: CommittedTables, size: int, v2_bytes: int) -> ExportResult:
         """Describe an export of these tables."""
         position = own_position(lambda key: view.get(META, key))
         conf_state = encode_conf_state(position.conf_state).hex()
@@ -69,7 +69,7 @@ class ExportResult:
         return json.dumps(asdict(self)).encode() + b"\n"
 
     @classmethod
-    def from_line(cls, line: bytes) -> "ExportResult":
+    def from_line(cls, line: bytes) -> ExportResult:
         """Decode a result from ``to_line``."""
         return cls(**json.loads(line))
 

@@ -21,7 +21,7 @@ def is_plausible(table: bytes, key: bytes, value: bytes) -> bool:
             return len(key) == REVISION_BYTES and _is_change_of(key, value)
         if table in _MESSAGES:
             parse_from_go(_MESSAGES[table], value)
-    except (ValueError, IndexError, DecodeError):
+    except ValueError, IndexError, DecodeError:
         return False
     return True
 

@@ -143,7 +143,7 @@ class V2Watcher:
     )
 
     def __init__(
-        self, hub: "WatcherHub", key: str, recursive: bool, stream: bool, since: int, start_index: int
+        self, hub: WatcherHub, key: str, recursive: bool, stream: bool, since: int, start_index: int
     ) -> None:
         self._hub: Final = hub
         self.key: Final = key

@@ -41,7 +41,7 @@ class Tree(Protocol):
         """The store's index. It increases with every change."""
 
     @property
-    def listings(self) -> "dict[Listing, None]":
+    def listings(self) -> dict[Listing, None]:
         """The running listings."""
 
     def find(self, path: str) -> TreeNode:

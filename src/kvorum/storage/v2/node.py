@@ -72,7 +72,7 @@ class TreeNode:
     def __init__(
         self,
         node_id: int,
-        parent: "TreeNode | None",
+        parent: TreeNode | None,
         name: str,
         index: int,
         value: str = "",
@@ -94,7 +94,7 @@ class TreeNode:
         self.expires = expires
         self.children: dict[str, TreeNode] | None = {} if is_dir else None
 
-    def changed(self, parent: "TreeNode", index: int, value: str, expires: int) -> "TreeNode":
+    def changed(self, parent: TreeNode, index: int, value: str, expires: int) -> TreeNode:
         """Return the node with a new value and expiry. ``index`` is that of the change."""
         node = TreeNode(self.id, parent, self.name, self.created_index, value, expires)
         node.children = self.children
@@ -137,7 +137,7 @@ class TreeNode:
                 waiting += [pair for pair in zip(shown, nodes, strict=True) if pair[0].children is not None]
         return top
 
-    def subtree(self) -> "list[TreeNode]":
+    def subtree(self) -> list[TreeNode]:
         """Return the node and everything below it, each directory before its content."""
         nodes = [self]
         for node in nodes:
@@ -147,7 +147,7 @@ class TreeNode:
 
     def walk(
         self, path: str, *, levels: int = sys.maxsize, ordered: bool = False
-    ) -> "Iterator[tuple[int, str, TreeNode]]":
+    ) -> Iterator[tuple[int, str, TreeNode]]:
         """Yield the level, path and node of this node (level 0) and of those below it, depth first.
 
         Nodes below ``levels`` are left out. ``ordered`` sorts by the bytes of the names, as Go sorts maps.

@@ -103,7 +103,7 @@ class V2Request:
         return b"".join(parts)
 
     @staticmethod
-    def decode(data: bytes) -> "V2Request":
+    def decode(data: bytes) -> V2Request:
         """Parse an encoded request.
 
         Raises:

@@ -557,7 +557,7 @@ class V2Store:
 
     # --- loading -----------------------------------------------------------------------------------------
 
-    def reload(self, tables: BackendTables, loaded: "LoadedTree") -> None:
+    def reload(self, tables: BackendTables, loaded: LoadedTree) -> None:
         """Take the content of the tables that a snapshot has replaced, and notify the watchers.
 
         ``loaded`` has that content. Afterwards it has the old nodes.
@@ -593,7 +593,7 @@ class V2Store:
         self.lacks_after = None
         self._records.put_lacks_after(None)
 
-    def is_newest(self, other: "V2Store", index: int) -> bool:
+    def is_newest(self, other: V2Store, index: int) -> bool:
         """Return whether another member's tree of a log index has all changes up to the present entry.
 
         An entry that removes expired nodes counts only if the other tree still has one of them. A leader of
@@ -601,7 +601,7 @@ class V2Store:
         """
         return self.changed_at <= index and not 0 < other.next_expiry <= self.expired_to
 
-    def replace_in_steps(self, other: "V2Store") -> Steps[None]:
+    def replace_in_steps(self, other: V2Store) -> Steps[None]:
         """Take the content of another store, which must not be used afterwards.
 
         The rules are those of ``delete_in_steps``. There must be no watchers.
@@ -628,7 +628,7 @@ class V2Store:
         self.changed_at = self._log_index()
         yield from _free_in_steps(old)
 
-    def _take(self, loaded: "LoadedTree") -> EventHistory:
+    def _take(self, loaded: LoadedTree) -> EventHistory:
         """Exchange the nodes for those that were loaded from the tables. Returns the loaded history."""
         self.index = self._records.load_state(self.stats)
         self._root, loaded.root = loaded.root, self._root

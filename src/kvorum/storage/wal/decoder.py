@@ -305,7 +305,7 @@ def _is_election(before: bytes, after: bytes) -> bool:
     """Return whether two hard states differ in their term or vote; False without the first."""
     try:
         first, second = decode_state(before), decode_state(after)
-    except (CodecError, IndexError):
+    except CodecError, IndexError:
         return False
     return bool(before) and (first.term, first.vote) != (second.term, second.vote)
 
@@ -314,7 +314,7 @@ def _commits_more(state: bytes, marker: bytes) -> bool:
     """Return whether a hard state commits entries after a marker's snapshot; True if either is damaged."""
     try:
         return decode_state(state).commit > read_varint(marker, 1)[0]
-    except (CodecError, IndexError):
+    except CodecError, IndexError:
         return True
 
 

@@ -112,7 +112,7 @@ class MemoryDisk:
 
     # --- what a test does to it -----------------------------------------------------------------------------
 
-    def crash(self, chance: random.Random) -> "MemoryDisk":
+    def crash(self, chance: random.Random) -> MemoryDisk:
         """Return the disk after a power cut; ``chance`` decides which unsynced data remains."""
         after = MemoryDisk(capacity_bytes=self.capacity_bytes)
         after._directories = set(self._directories)
@@ -150,7 +150,7 @@ class MemoryDisk:
         """Create or replace a file, durably, as another program would."""
         self._names[path] = self._durable_names[path] = _File(content)
 
-    def copy(self) -> "MemoryDisk":
+    def copy(self) -> MemoryDisk:
         """Return a copy of the disk on which everything is durable and no file is open."""
         other = MemoryDisk(capacity_bytes=self.capacity_bytes)
         other._directories = set(self._directories)

@@ -157,7 +157,7 @@ class Wal:
         segment_bytes: int = WAL_SEGMENT_BYTES,
         unsafe_no_fsync: bool = False,
         clock: Callable[[], float] = time.perf_counter,
-    ) -> "Wal":
+    ) -> Wal:
         """Create a log with an empty snapshot marker, ready for ``prepare``.
 
         A crash leaves a complete log or none.
@@ -199,7 +199,7 @@ class Wal:
         segment_bytes: int = WAL_SEGMENT_BYTES,
         unsafe_no_fsync: bool = False,
         clock: Callable[[], float] = time.perf_counter,
-    ) -> "Wal":
+    ) -> Wal:
         """Open and lock a log at a snapshot whose marker it has.
 
         Call ``read_all`` next, then ``prepare``.
@@ -224,7 +224,7 @@ class Wal:
         )
 
     @classmethod
-    def open_for_read(cls, directory: str, start: WalSnapshot, *, disk: Disk | None = None) -> "Wal":
+    def open_for_read(cls, directory: str, start: WalSnapshot, *, disk: Disk | None = None) -> Wal:
         """Open a log for reading only: without locks or changes, ignoring a torn tail.
 
         Raises:

@@ -46,7 +46,7 @@ def _samples(read: Callable[[], float]) -> dict[Labels, float]:
     """Return the value, or none if its file is missing, forbidden or incomplete."""
     try:
         return {(): read()}
-    except (OSError, ValueError, LookupError):
+    except OSError, ValueError, LookupError:
         return {}
 
 

@@ -49,7 +49,7 @@ class CommandNode:
         self,
         name: str,
         options: Callable[[], Sequence[Flag]],
-        commands: Sequence["CommandNode"] = (),
+        commands: Sequence[CommandNode] = (),
         *,
         help_text: str = "",
         words: str = "",
@@ -245,7 +245,7 @@ def add_environment(
     line: ParsedCommand,
     inherited: Sequence[Flag],
     environment: Mapping[str, str],
-    logger: "Callable[[], Logger]",
+    logger: Callable[[], Logger],
 ) -> None:
     """Add ``ETCDCTL_*`` variables for global flags that are not given. Log unknown ones to ``logger()``.
 

@@ -71,7 +71,7 @@ class ProgressLine:
         self._drawing: Final = threading.Thread(target=self._draw, daemon=True)
         self._lock: Final = threading.Lock()
 
-    def __enter__(self) -> "ProgressLine":
+    def __enter__(self) -> ProgressLine:
         if is_terminal(sys.stderr) and not self._is_hidden:
             self._drawing.start()
         return self

@@ -162,7 +162,7 @@ def _named_zone(key: str) -> tzinfo | None:
 
     try:
         return ZoneInfo(key)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         return None
 
 

@@ -25,7 +25,7 @@ _SIGKILL: Final = 9
 def run_child(
     command: Sequence[bytes],
     environment: Mapping[str, str],
-    supervise: Callable[["subprocess.Popen[bytes]"], object] = lambda _: None,
+    supervise: Callable[[subprocess.Popen[bytes]], object] = lambda _: None,
     *,
     ends_with_parent: bool = False,
 ) -> None:
@@ -71,7 +71,7 @@ def run_child(
         raise CtlError(_EXIT_SIGNAL, f"signal: {name[:1].lower()}{name[1:]}")
 
 
-def end_child(child: "subprocess.Popen[bytes]", grace_seconds: float) -> None:
+def end_child(child: subprocess.Popen[bytes], grace_seconds: float) -> None:
     """Send SIGTERM to a command and its descendants, and SIGKILL to those that remain after some time.
 
     The command has no process group of its own, because it would lose the terminal and Ctrl-C with that.

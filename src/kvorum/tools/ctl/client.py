@@ -75,7 +75,7 @@ class ResponseStream(Generic[R]):
         try:
             async with asyncio.timeout(left):
                 message = await self._call.read()
-        except (TimeoutError, UnavailableError):
+        except TimeoutError, UnavailableError:
             self._session.channel.note_broken(self._call.call)
             raise
         return None if message is None else decode(self._response, message)
@@ -135,7 +135,7 @@ class Client:
             )
         )
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -150,19 +150,19 @@ class Client:
         """Let the endpoints belong to different clusters, for a command that shows it."""
         self._session.allow_mixed_clusters()
 
-    def for_recipes(self) -> "AsyncClient":
+    def for_recipes(self) -> AsyncClient:
         """Log in, and return a client with the same connections. Pass its coroutines to ``run``."""
         self.run(self._login())
         return self.before_login()
 
-    def before_login(self) -> "AsyncClient":
+    def before_login(self) -> AsyncClient:
         """Return the same client, which logs in with its first call."""
         from kvorum.client.asynchronous import AsyncClient  # imported here, because few commands need it
 
         catch_up()
         return AsyncClient._of(self._session, self._seconds)
 
-    def locate(self) -> "list[LocatedMember]":
+    def locate(self) -> list[LocatedMember]:
         """Return the members that have started, each with an endpoint that answers. Raises CallError."""
         from kvorum.diagnosis.members import locate  # imported here, because few commands need it
 
@@ -220,7 +220,7 @@ class Client:
         stream.send(request, last=not several, timeout_seconds=timeout_seconds)
         return stream
 
-    def watch(self, request: pb.WatchCreateRequest) -> "ResponseWatch":
+    def watch(self, request: pb.WatchCreateRequest) -> ResponseWatch:
         """Return a watch that survives broken streams. It begins with ``responses``. Raises CallError."""
         from kvorum.tools.ctl.watch import ResponseWatch  # imported here, because few commands need it
 
@@ -228,7 +228,7 @@ class Client:
         return ResponseWatch(self._session, request, self._seconds)
 
     def responses(
-        self, watch: "ResponseWatch", idle_seconds: float | None = None
+        self, watch: ResponseWatch, idle_seconds: float | None = None
     ) -> Iterator[pb.WatchResponse]:
         """Yield the responses until the member cancels the watch. The last one says why. Raises CallError.
 
@@ -293,7 +293,7 @@ def _run(portal: Portal, coroutine: Coroutine[Any, Any, T]) -> T:
         return portal.run(coroutine)
     except EtcdError as error:
         raise _call_error(error) from None
-    except (TimeoutError, ValueError):  # the second: the endpoint is malformed
+    except TimeoutError, ValueError:  # the second: the endpoint is malformed
         raise CallError(DEADLINE_EXCEEDED, "") from None
     except asyncio.CancelledError:
         raise CallError(CANCELLED, "the client was closed") from None

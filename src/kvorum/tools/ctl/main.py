@@ -32,7 +32,7 @@ def _prepare(line: ParsedCommand) -> None:
         add_environment(line, global_options(), os.environ, _logger)
 
 
-def _logger() -> "Logger":
+def _logger() -> Logger:
     from kvorum.telemetry.log_outputs import FdOutput  # imported late, because commands hardly ever log
     from kvorum.telemetry.logging import Logger
 

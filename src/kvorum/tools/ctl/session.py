@@ -114,7 +114,7 @@ class Session:
         _ = self.settings
 
     @cached_property
-    def printer(self) -> "Printer":
+    def printer(self) -> Printer:
         """Return the printer for ``--write-out``. Raises CtlError for an unknown format."""
         from kvorum.tools.ctl.printers import TerminalPrinter, printer_of
 
@@ -129,24 +129,24 @@ class Session:
             raise self.printer.unsupported()
         return self.printer.format
 
-    def call(self, method: str, request: "Message", response: type[R], endpoint: str | None = None) -> R:
+    def call(self, method: str, request: Message, response: type[R], endpoint: str | None = None) -> R:
         """Make a unary call; see `Client.call`."""
         _ = self.printer  # report an unknown format before making the call
         return self.client.call(method, request, response, endpoint)
 
-    def range(self, request: "pb.RangeRequest") -> "pb.RangeResponse":
+    def range(self, request: pb.RangeRequest) -> pb.RangeResponse:
         """Read keys."""
         from kvorum.proto import rpc_pb2 as pb
 
         return self.call("KV/Range", request, pb.RangeResponse)
 
-    def stream(self, method: str, request: "Message", response: type[R]) -> "ResponseStream[R]":
+    def stream(self, method: str, request: Message, response: type[R]) -> ResponseStream[R]:
         """Send one request for a stream that must end within ``--command-timeout``."""
         _ = self.printer
         seconds = self.settings.command_timeout.seconds
         return self.client.stream(method, request, response, timeout_seconds=seconds)
 
-    def show(self, response: "Message", lines: Iterable[str]) -> None:
+    def show(self, response: Message, lines: Iterable[str]) -> None:
         """Print the lines in the format ``simple``, and the response in others."""
         if self.printer.format != "simple":
             self.printer.answer(response)
@@ -155,7 +155,7 @@ class Session:
             self.printer.line(line)
 
     @cached_property
-    def client(self) -> "Client":
+    def client(self) -> Client:
         """The client, for streams and other direct uses."""
         from kvorum.tools.ctl.client import Client
 

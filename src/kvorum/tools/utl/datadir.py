@@ -52,7 +52,7 @@ class DataDir:
     """The member's folder, if an operator has given it another name."""
 
     @classmethod
-    def around(cls, file: Path) -> "DataDir | None":
+    def around(cls, file: Path) -> DataDir | None:
         """Return the directory in which a file is the member's database, or None for a backup or a copy."""
         file = Path(os.path.realpath(file))
         member = file.parent.parent
@@ -99,7 +99,7 @@ class DataDir:
             newest = max((marker.index for marker in valid_snapshots(str(self.wal))), default=0)
             received = Path(received_path(str(self.snap), newest))
             return received if exists(received) and awaits_install(str(own), newest) else own
-        except (WalError, BackendError):
+        except WalError, BackendError:
             return own
 
     def require_database(self) -> Path:

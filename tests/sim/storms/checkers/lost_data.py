@@ -24,7 +24,7 @@ class HistoryLostError(Exception):
 class StormRaftChecker(RaftChecker):
     """Lets a harmed member start with less than it had synced, if nothing relies on what it has lost."""
 
-    _members: dict[int, "StormMember"]  # type: ignore[assignment]
+    _members: dict[int, StormMember]  # type: ignore[assignment]
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -36,7 +36,7 @@ class StormRaftChecker(RaftChecker):
         self._floors: Final[dict[int, tuple[int, int]]] = {}
         """For the members that have recovered, the end of the shortest log for which they vote."""
 
-    def sent(self, member: "SimulatedMember", message: Message) -> None:
+    def sent(self, member: SimulatedMember, message: Message) -> None:
         """Check a message, and that its sender has not lost what it has promised."""
         kind = message.type
         if (
@@ -49,7 +49,7 @@ class StormRaftChecker(RaftChecker):
         super().sent(member, message)
 
     def _recovered(
-        self, member: "SimulatedMember", before: SyncedLog, found: SyncedLog, is_durable: bool
+        self, member: SimulatedMember, before: SyncedLog, found: SyncedLog, is_durable: bool
     ) -> None:
         raft = raft_of(member.require())
         try:
@@ -94,7 +94,7 @@ class StormRaftChecker(RaftChecker):
             if index > self.last_committed:
                 del self._entries[term, index]
 
-    def _is_covered(self, member: "SimulatedMember", raft: Raft, before: SyncedLog) -> bool:
+    def _is_covered(self, member: SimulatedMember, raft: Raft, before: SyncedLog) -> bool:
         """Return whether a quorum without a member has what that has lost, and no leader counts on it."""
         term, index = max(self.leaders, default=0), min(before.last, self.last_committed)
         if self.leaders.get(term, member.id) == member.id:
@@ -111,7 +111,7 @@ class StormRaftChecker(RaftChecker):
         }
         return is_quorum(config, holders - {member.id, *self._losses})
 
-    def _recovers(self, member: "SimulatedMember", raft: Raft, found: SyncedLog) -> bool:
+    def _recovers(self, member: SimulatedMember, raft: Raft, found: SyncedLog) -> bool:
         """Return whether a member begins in a later term, and votes only for logs with all commits.
 
         Raises:

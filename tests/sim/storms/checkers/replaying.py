@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 CHECKER: Final = "replay"
 
 
-def check(cluster: "StormCluster", members: Sequence[StormMember], directory: str) -> None:
+def check(cluster: StormCluster, members: Sequence[StormMember], directory: str) -> None:
     """Apply the whole log to a fresh store, and compare it with the store of each member.
 
     Raises:

@@ -67,7 +67,7 @@ def check_membership_change(entry: Entry) -> None:
 class RepairChecker:
     """Follows the membership in the log, and checks each change and each start."""
 
-    def __init__(self, cluster: "StormCluster") -> None:
+    def __init__(self, cluster: StormCluster) -> None:
         self._cluster: Final = cluster
         self.listed: Final[dict[int, MemberInfo]] = {}
         self.changed_at = 0
@@ -94,14 +94,14 @@ class RepairChecker:
         """Whether the cluster has an archive, and has written a key."""
         return self._cluster.profile.history and self._cluster.oracle.model.revision > 1
 
-    def is_harmed(self, member: "StormMember") -> bool:
+    def is_harmed(self, member: StormMember) -> bool:
         """Return whether a fault has changed a member's files since it got its ID."""
         return member.id in self.harmed
 
     # --- starts ---------------------------------------------------------------------------------------------
 
     def opens(
-        self, member: "StormMember", *, founds: bool, joined: JoinedCluster | None, is_forced: bool
+        self, member: StormMember, *, founds: bool, joined: JoinedCluster | None, is_forced: bool
     ) -> None:
         """Check a member that opens or creates its files."""
         if member.id in self.listed and member.id not in self._cluster.raft_checker.held:
@@ -117,12 +117,12 @@ class RepairChecker:
         if joined is not None and len(copies := self._copies(member)) > limits.MAX_SET_ASIDE_COPIES:
             raise ViolationError("copies", f"{member.name} keeps the copies {copies} of its files")
 
-    def _copies(self, member: "StormMember") -> list[str]:
+    def _copies(self, member: StormMember) -> list[str]:
         volume, folders = member.volume, (member.config.data_dir, member.config.wal_path)
         paths = [f"{folder}/set-aside" for folder in folders if volume.exists(f"{folder}/set-aside")]
         return sorted({name for path in paths for name in volume.list(path) if name.isdigit()})
 
-    def started(self, member: "StormMember") -> None:
+    def started(self, member: StormMember) -> None:
         """Check a member whose node starts."""
         if member in self.clones:
             raise ViolationError("twin", f"{member.name} starts on a copy of {member.config.name}")

@@ -56,7 +56,7 @@ READS: Final = (
 class AccessClient:
     """A client that makes calls whether it has the permission or not. Without ``user`` it never logs in."""
 
-    def __init__(self, cluster: "StormCluster", user: str, dice: random.Random) -> None:
+    def __init__(self, cluster: StormCluster, user: str, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._user: Final = user
         self._dice: Final = dice
@@ -73,14 +73,14 @@ class AccessClient:
             if self._user and outcome.error in LOGGED_OUT:
                 await self._client.log_in(member)
 
-    async def _read(self, member: "StormMember") -> Outcome:
+    async def _read(self, member: StormMember) -> Outcome:
         probe, since = self._dice.choice(READS), self._now()
         outcome = await self._call(self._client.connection, member, probe)
         if outcome.body:
             self._check(member, probe, since)
         return outcome
 
-    async def _change_members(self, member: "StormMember") -> Outcome:
+    async def _change_members(self, member: StormMember) -> Outcome:
         """Send several changes at once. Each gives the member the address that it has."""
         urls = map(str, member.config.advertise_peer_urls)
         request = pb.MemberUpdateRequest(ID=member.id, peerURLs=urls)
@@ -105,14 +105,14 @@ class AccessClient:
         """Return the position of the current users in their history."""
         return len(self._history) - 1
 
-    async def _call(self, connection: Connection, member: "StormMember", probe: Probe) -> Outcome:
+    async def _call(self, connection: Connection, member: StormMember, probe: Probe) -> Outcome:
         body = probe.request.SerializeToString()
         outcome = await connection.call(member, probe.method, body, PATIENCE_SECONDS)
         told = outcome.error or ("allowed" if outcome.body else "no answer")
         self._cluster.trace.note(f"{self._client.name} {probe.method} at {member.name}: {told}")
         return outcome
 
-    def _check(self, member: "StormMember", probe: Probe, since: int) -> None:
+    def _check(self, member: StormMember, probe: Probe, since: int) -> None:
         """Check a call that has succeeded against the users from position ``since`` of their history."""
         if not any(self._allows(access, probe.role) for access in self._history[since:]):
             raise ViolationError("access", f"{member.name} allowed {probe.method} to {self._client.name}")

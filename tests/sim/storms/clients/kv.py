@@ -25,9 +25,7 @@ class StormClient(SimulatedClient):
         super().__init__(*arguments, **options)
         self._user: Final = user
 
-    async def do(
-        self, kind: str, request: ProtobufMessage, member: "SimulatedMember | None" = None
-    ) -> Outcome:
+    async def do(self, kind: str, request: ProtobufMessage, member: SimulatedMember | None = None) -> Outcome:
         """Send a request, and log in if the member asks for that."""
         member = member or self._cluster.nth(self._member)
         outcome = await super().do(kind, request, member)
@@ -35,7 +33,7 @@ class StormClient(SimulatedClient):
             await self.log_in(member)
         return outcome
 
-    async def log_in(self, member: "SimulatedMember") -> None:
+    async def log_in(self, member: SimulatedMember) -> None:
         """Log in to get a token. Without one the next operation fails, and the client logs in again."""
         request = AuthenticateRequest(name=self._user, password=self._user)
         outcome = await self.connection.call(

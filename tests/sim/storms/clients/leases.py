@@ -36,7 +36,7 @@ LATEST_SECONDS: Final = 4.0
 class Holder:
     """A client that gets a lease, puts a key with it, renews it for a while, and revokes or abandons it."""
 
-    def __init__(self, cluster: "StormCluster", name: str, dice: random.Random) -> None:
+    def __init__(self, cluster: StormCluster, name: str, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
         self._client: Final = StormClient(cluster, name, dice)
@@ -109,7 +109,7 @@ class Holder:
             else:
                 answered(REFUSED if ttl is None else Outcome(True, body=b"%d" % ttl if ttl else b""))
 
-        def work(running: "Running", answered: Answered) -> None:
+        def work(running: Running, answered: Answered) -> None:
             working.append(running.process.create_task(renew(running.node, answered)))
 
         for member in cluster.shuffled(self._dice):
@@ -173,7 +173,7 @@ class Inspector:
     when the lease has expired by that leader's clock.
     """
 
-    def __init__(self, cluster: "StormCluster") -> None:
+    def __init__(self, cluster: StormCluster) -> None:
         self._cluster: Final = cluster
         self._overdue: Final[dict[int, float]] = {}
         """How long each lease has been overdue."""

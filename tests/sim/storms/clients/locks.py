@@ -43,7 +43,7 @@ FIRST_LEASE: Final = 7_000_000
 class Locker:
     """A client that takes a lock or campaigns, holds it for a moment, and releases it."""
 
-    def __init__(self, cluster: "StormCluster", number: int, dice: random.Random) -> None:
+    def __init__(self, cluster: StormCluster, number: int, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
         self._client: Final = StormClient(cluster, f"s{number}", dice)
@@ -65,9 +65,9 @@ class Locker:
     async def _call(
         self,
         method: str,
-        request: "Message",
+        request: Message,
         wait_seconds: float = WAIT_SECONDS,
-        member: "StormMember | None" = None,
+        member: StormMember | None = None,
     ) -> bytes | None:
         """Call a method of a member, by default of any. Returns None unless the call succeeds."""
         member = member or self._cluster.shuffled(self._dice)[0]

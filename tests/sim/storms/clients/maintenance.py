@@ -38,7 +38,7 @@ HANG_UP_SECONDS: Final = 0.02
 class Maintainer:
     """An operator who runs maintenance requests."""
 
-    def __init__(self, cluster: "StormCluster", name: str, dice: random.Random) -> None:
+    def __init__(self, cluster: StormCluster, name: str, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
         self._client: Final = StormClient(cluster, name, dice)
@@ -95,7 +95,7 @@ class Maintainer:
         if outcome.body and self._removed_until[member.id] < revision:
             raise ViolationError("compaction", f"{member.name} answered before it had compacted {revision}")
 
-    def _note_compaction(self, running: "Running") -> None:
+    def _note_compaction(self, running: Running) -> None:
         self._removed_until[running.parts.member_id] = running.node.store.compactions.finished_revision
 
     async def _defragment(self) -> None:

@@ -43,7 +43,7 @@ _NESTED_TXN_TAG: Final = b"\x22"
 _LEASE_AS_BYTES_TAG: Final = b"\x1a"
 
 
-async def send_requests(cluster: "StormCluster", dice: random.Random) -> None:
+async def send_requests(cluster: StormCluster, dice: random.Random) -> None:
     """Send unusual requests to random members until the storm is over."""
     while not cluster.is_closing:
         member, send = cluster.shuffled(dice)[0], dice.choice(_REQUESTS)

@@ -52,7 +52,7 @@ LATER: Final[tuple[tuple[str, Message], ...]] = (
 class Administrator:
     """A client that manages the users."""
 
-    def __init__(self, cluster: "StormCluster", dice: random.Random) -> None:
+    def __init__(self, cluster: StormCluster, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
         self._client: Final = StormClient(cluster, "admin", dice)

@@ -30,7 +30,7 @@ class V2Client:
     """One client of the v2 API. It adds what it does to each key to ``steps``."""
 
     def __init__(
-        self, cluster: "StormCluster", name: str, dice: random.Random, steps: dict[str, list[Step]]
+        self, cluster: StormCluster, name: str, dice: random.Random, steps: dict[str, list[Step]]
     ) -> None:
         self._cluster: Final = cluster
         self._name: Final = name
@@ -77,8 +77,8 @@ class V2Client:
         cluster.trace.note(f"{name} -> {member.name}")
         outcomes: list[V2Outcome] = []
 
-        def work(running: "Running", answered: Answered) -> None:
-            def done(outcome: "V2Outcome") -> None:
+        def work(running: Running, answered: Answered) -> None:
+            def done(outcome: V2Outcome) -> None:
                 outcomes.append(outcome)
                 answered(Outcome(True) if isinstance(outcome, V2Event | V2Error) else UNKNOWN)
 
@@ -100,7 +100,7 @@ class V2Client:
                 self._steps.setdefault(request.path, []).append(step)
 
     def _step(
-        self, name: str, request: V2Request, found: "V2Outcome | None", started: float, ended: float
+        self, name: str, request: V2Request, found: V2Outcome | None, started: float, ended: float
     ) -> Step | None:
         """Return the operation's effect on its register, or None if it has none or an unknown one."""
         make: Callable[..., Step] = lambda **how: Step(name, started, ended, **how)  # noqa: E731
@@ -123,7 +123,7 @@ class V2Client:
         return make(writes=True, after=after)
 
 
-def _shown(found: "V2Outcome | None") -> str:
+def _shown(found: V2Outcome | None) -> str:
     if isinstance(found, V2Event):
         return f"{found.action} {found.node.value}"
     return "nothing" if found is None else str(found)

@@ -28,7 +28,7 @@ _STREAMS_IN_A_ROUND: Final = 12
 class V2Streams:
     """Opens streams in rounds, at one member in each round, and checks their events."""
 
-    def __init__(self, cluster: "StormCluster", dice: random.Random) -> None:
+    def __init__(self, cluster: StormCluster, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._dice: Final = dice
         self._connection: Final = Connection(cluster, dice)
@@ -46,7 +46,7 @@ class V2Streams:
                 for _, _, watcher in self._streams[first:]:
                     watcher.remove()
 
-    def _begin_round(self, name: str, running: "Running", answered: Answered) -> None:
+    def _begin_round(self, name: str, running: Running, answered: Answered) -> None:
         """Fill a directory and delete it, and open the first stream."""
         answered(Outcome(True))
         node = running.node
@@ -58,7 +58,7 @@ class V2Streams:
             node.ready.run_or_stop_member(partial(node.v2.propose, request, lambda _: None))
         self._open(running, name, _STREAMS_IN_A_ROUND)
 
-    def _open(self, running: "Running", name: str, count: int) -> None:
+    def _open(self, running: Running, name: str, count: int) -> None:
         """Open a stream. The next one opens some turns after its first new event, perhaps in a deletion."""
         since = max(running.node.v2.index - self._dice.randrange(4), 1)
         try:

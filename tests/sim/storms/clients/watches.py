@@ -34,9 +34,7 @@ FUTURE_REVISIONS: Final = 40
 class Watch:
     """One watch of one range, over all the streams that it needs."""
 
-    def __init__(
-        self, cluster: "StormCluster", name: str, key: bytes, end: bytes, dice: random.Random
-    ) -> None:
+    def __init__(self, cluster: StormCluster, name: str, key: bytes, end: bytes, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self.name: Final = name
         self._key: Final = key
@@ -178,7 +176,7 @@ class Watch:
 class SimulatedWatcher:
     """A client with some watches on one stream."""
 
-    def __init__(self, cluster: "StormCluster", name: str, first_range: int, dice: random.Random) -> None:
+    def __init__(self, cluster: StormCluster, name: str, first_range: int, dice: random.Random) -> None:
         """``first_range`` is the index of the first watch's range; the other watches use the next ones."""
         self._cluster: Final = cluster
         self.name: Final = name

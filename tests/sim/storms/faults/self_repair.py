@@ -72,7 +72,7 @@ def _advises_replacement(member: StormMember) -> bool:
 class RepairFaults:
     """Harms disks, starts twins, removes members as an operator, and waits for the cluster's recovery."""
 
-    def __init__(self, cluster: "StormCluster", nemesis: StormNemesis, dice: random.Random) -> None:
+    def __init__(self, cluster: StormCluster, nemesis: StormNemesis, dice: random.Random) -> None:
         self._cluster: Final = cluster
         self._checker: Final = cluster.repair_checker
         self._nemesis: Final = nemesis

@@ -25,7 +25,7 @@ class StormProcess(Process):
         loop: SimulatedLoop,
         rate: float,
         after: Callable[[], None],
-        member: "StormMember",
+        member: StormMember,
         turn_seconds: float,
     ) -> None:
         """One turn of the loop takes ``turn_seconds``, and so does a callback without a delay."""

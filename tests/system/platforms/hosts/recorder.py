@@ -36,7 +36,7 @@ class Recorder:
             try:
                 self.revisions[key] = self.client.put(key, key).revision
                 self.longest_gap, last = max(self.longest_gap, time.monotonic() - last), time.monotonic()
-            except (UnavailableError, DeadlineExceededError):
+            except UnavailableError, DeadlineExceededError:
                 self.failures += 1
             if self.ended.wait(pause):
                 return

@@ -73,7 +73,7 @@ class Disk:
         self._in_use = threading.Lock()
 
     @contextmanager
-    def created(self, seed: int) -> Iterator["Disk"]:
+    def created(self, seed: int) -> Iterator[Disk]:
         """Create and mount an empty file system for the block."""
         self.path.mkdir(parents=True)
         self._file.parent.mkdir()

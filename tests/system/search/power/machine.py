@@ -71,7 +71,7 @@ class Machine:
                 os.killpg(self.member.pid, signal.SIGKILL)
             self.member.wait_exit()
 
-    def arm(self, opcode: int, skipped: int, others: Sequence["Machine"] = ()) -> None:
+    def arm(self, opcode: int, skipped: int, others: Sequence[Machine] = ()) -> None:
         """Cut the power at a later write or flush of the disk. The other members die at the same moment."""
         self.disk.ask("arm", opcode, skipped, [machine.member.pid for machine in (self, *others)])
 

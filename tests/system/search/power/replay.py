@@ -33,10 +33,10 @@ _NAME = re.compile(r'(?:<([^>]*)>, )?"([^"]*)"')
 @dataclass(eq=False)
 class _Inode:
     is_synced: bool = True
-    names: dict[str, "_Inode"] = field(default_factory=dict)
-    synced_names: dict[str, "_Inode"] = field(default_factory=dict)
+    names: dict[str, _Inode] = field(default_factory=dict)
+    synced_names: dict[str, _Inode] = field(default_factory=dict)
 
-    def walk(self, path: Path) -> Iterator[tuple[Path, "_Inode"]]:
+    def walk(self, path: Path) -> Iterator[tuple[Path, _Inode]]:
         yield path, self
         for name, inode in self.names.items():
             yield from inode.walk(path / name)

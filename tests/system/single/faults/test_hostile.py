@@ -129,7 +129,7 @@ def test_slow_loris_on_both_protocols(member: Member, honest: Client) -> None:
             for connection in slow:
                 try:
                     connection.sendall(b"a")
-                except (BrokenPipeError, ConnectionResetError):
+                except BrokenPipeError, ConnectionResetError:
                     continue
             still_serves(honest, wave)
         assert member.rss_bytes() < before + 64 * MEBIBYTE

@@ -41,7 +41,7 @@ class _Value:
 
     __slots__ = ("__weakref__", "_kept", "kv")
 
-    def __init__(self, kv: bytes, kept: "KeptValues") -> None:
+    def __init__(self, kv: bytes, kept: KeptValues) -> None:
         self.kv: Final = kv
         self._kept: Final = kept
         kept.pool.used += len(kv)

@@ -82,7 +82,7 @@ _REQUESTS: Final[Mapping[str, tuple[str, type[Message] | None, Mapping[str, str]
 _KINDS: Final[Mapping[type, str]] = {RangeOp: "range", PutOp: "put", DeleteOp: "delete_range", TxnOp: "txn"}
 
 
-def open_traces(address: str, service_name: str, instance_id: str, sampled_share: float) -> "Traces":
+def open_traces(address: str, service_name: str, instance_id: str, sampled_share: float) -> Traces:
     """Return traces that are sent to the collector at ``address`` (OTLP over gRPC, without TLS).
 
     Args:
@@ -123,7 +123,7 @@ class Traces(Interceptor):
 
     sees_every_end: ClassVar[bool] = True
 
-    def __init__(self, provider: "TracerProvider", *, traces_others: bool) -> None:
+    def __init__(self, provider: TracerProvider, *, traces_others: bool) -> None:
         from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
         self._provider: Final = provider

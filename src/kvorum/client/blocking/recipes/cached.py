@@ -61,7 +61,7 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
         """The revision that the mapping shows."""
         return self._inner.revision
 
-    def __enter__(self) -> "Cached[T]":
+    def __enter__(self) -> Cached[T]:
         self._portal.enter(self._inner)
         return self
 
@@ -81,7 +81,7 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
     def __len__(self) -> int:
         return self._inner.__len__()
 
-    def open(self) -> "Cached[T]":
+    def open(self) -> Cached[T]:
         """Read the keys, follow them until ``close``, and return this mapping, without a ``with`` block.
 
             config = client.cached("config/").open()
@@ -106,7 +106,7 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
         """Return all values, as of one revision."""
         return self._inner.values()
 
-    def changes(self) -> "Changes":
+    def changes(self) -> Changes:
         """Return an iterator that returns at once, and then after each change of the mapping."""
         return Changes.wrap(self._portal, self._inner.changes())
 
@@ -147,7 +147,7 @@ class Changes(Blocking[AsyncChanges]):
     def __repr__(self) -> str:
         return repr(self._inner).replace("Async", "", 1)
 
-    def __iter__(self) -> "Changes":
+    def __iter__(self) -> Changes:
         self._inner.__aiter__()
         return self
 

@@ -66,7 +66,7 @@ class Election(Blocking[AsyncElection], BlockingLeading):
         """Whether the client was elected, and may not be the leader any more. ``resign`` resets it."""
         return self._inner.lost
 
-    def __enter__(self) -> "Election":
+    def __enter__(self) -> Election:
         self._portal.enter(self._inner)
         return self
 
@@ -117,7 +117,7 @@ class Election(Blocking[AsyncElection], BlockingLeading):
         """Return the present leader's key and value, or None if there is no leader."""
         return self._portal.run(self._inner.leader())
 
-    def observe(self) -> "Leaders":
+    def observe(self) -> Leaders:
         """Return an iterator over the present leader and all later ones."""
         return Leaders.wrap(self._portal, self._inner.observe())
 
@@ -143,7 +143,7 @@ class Leaders(Blocking[AsyncLeaders]):
         """Whether the observer is closed, or its last attempt to read the election has failed."""
         return self._inner.stale
 
-    def __enter__(self) -> "Leaders":
+    def __enter__(self) -> Leaders:
         self._portal.enter(self._inner)
         return self
 
@@ -151,7 +151,7 @@ class Leaders(Blocking[AsyncLeaders]):
         with suppress(EtcdError):  # the client is closed already
             self._portal.leave(self._inner, error)
 
-    def __iter__(self) -> "Leaders":
+    def __iter__(self) -> Leaders:
         self._inner.__aiter__()
         return self
 

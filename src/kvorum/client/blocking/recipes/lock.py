@@ -61,7 +61,7 @@ class Lock(Blocking[AsyncLock]):
         """
         return self._inner.lost
 
-    def __enter__(self) -> "Lock":
+    def __enter__(self) -> Lock:
         self._portal.enter(self._inner)
         return self
 

@@ -129,7 +129,7 @@ class Queue(Blocking[AsyncQueue]):
         attempts: int = limits.QUEUE_ATTEMPTS,
         retry_seconds: Seconds | None = None,
         hold_seconds: Seconds | None = None,
-    ) -> "Job":
+    ) -> Job:
         """Return a job, which takes an item with ``with``, at least once.
 
         Args:
@@ -270,7 +270,7 @@ class Job(Blocking[AsyncJob]):
         """
         self._portal.run(self._inner.reject(reason))
 
-    def __enter__(self) -> "Job":
+    def __enter__(self) -> Job:
         self._portal.enter(self._inner)
         return self
 

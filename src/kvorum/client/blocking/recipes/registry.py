@@ -38,7 +38,7 @@ class Registry(Blocking[AsyncRegistry]):
 
     def register(
         self, address: str, metadata: Any = None, *, ttl: Ttl = 10, wait_seconds: Seconds | None = None
-    ) -> "Registration":
+    ) -> Registration:
         """Return a registration, which lasts for the block of its ``with``.
 
         Args:
@@ -56,7 +56,7 @@ class Registry(Blocking[AsyncRegistry]):
         """Return the instances that are registered now."""
         return self._portal.run(self._inner.instances())
 
-    def follow(self, *, wait_seconds: Seconds | None = None) -> "Instances":
+    def follow(self, *, wait_seconds: Seconds | None = None) -> Instances:
         """Return the instances, which follow the store during the block of an ``with``.
 
         ``wait_seconds`` is as in ``register``.
@@ -77,7 +77,7 @@ class Registration(Blocking[AsyncRegistration]):
         """Whether the instance may be missing from the list now, or nothing keeps it there any more."""
         return self._inner.lost
 
-    def __enter__(self) -> "Registration":
+    def __enter__(self) -> Registration:
         self._portal.enter(self._inner)
         return self
 
@@ -105,7 +105,7 @@ class Instances(Blocking[AsyncInstances]):
         """Whether the list may be out of date, because the client does not follow the store now."""
         return self._inner.stale
 
-    def __enter__(self) -> "Instances":
+    def __enter__(self) -> Instances:
         self._portal.enter(self._inner)
         return self
 
@@ -113,7 +113,7 @@ class Instances(Blocking[AsyncInstances]):
         with suppress(EtcdError):  # the client is closed already
             self._portal.leave(self._inner, error)
 
-    def __iter__(self) -> "Instances":
+    def __iter__(self) -> Instances:
         self._inner.__aiter__()
         return self
 

@@ -39,7 +39,7 @@ class Semaphore(Blocking[AsyncSemaphore]):
         """
         return self._inner.lost
 
-    def __enter__(self) -> "Semaphore":
+    def __enter__(self) -> Semaphore:
         self._portal.enter(self._inner)
         return self
 

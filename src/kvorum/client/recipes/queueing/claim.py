@@ -32,7 +32,7 @@ Outcome: TypeAlias = Callable[["AsyncClient", Ticket, int], Awaitable[Put]]
 class Claim:
     """A lease, and the item that is taken with it. It must end with ``close``."""
 
-    def __init__(self, client: "AsyncClient", tickets: Tickets, ttl: Ttl) -> None:
+    def __init__(self, client: AsyncClient, tickets: Tickets, ttl: Ttl) -> None:
         self._client: Final = client
         self._tickets: Final = tickets
         self.lease: Final = client.lease(ttl)
@@ -52,7 +52,7 @@ class Claim:
         return self._tickets.key("running", f"{self.lease.id % 2**64:016x}")
 
     async def take(
-        self, client: "AsyncClient", free: Sequence[Ticket], limit: int, also: Sequence[Operation]
+        self, client: AsyncClient, free: Sequence[Ticket], limit: int, also: Sequence[Operation]
     ) -> tuple[Ticket, KeyValue | None] | None:
         """Take the first of some items that is still free, and count the attempt. It may be repeated.
 
@@ -96,7 +96,7 @@ class Claim:
 
         self._watching = asyncio.get_running_loop().call_later(limits.UNWATCHED_SECONDS, begin)
 
-    async def finish(self, client: "AsyncClient") -> bool:
+    async def finish(self, client: AsyncClient) -> bool:
         """Delete the item if it is this worker's. The claim stays, so a repetition has the same result."""
         ticket = self.ticket
         assert ticket is not None
@@ -109,7 +109,7 @@ class Claim:
         self.may_have_item = not is_done
         return is_done
 
-    async def give_up(self, client: "AsyncClient", outcome: Outcome) -> bool:
+    async def give_up(self, client: AsyncClient, outcome: Outcome) -> bool:
         """Move the ticket on. Return False if another worker has certainly done so."""
         if self.ticket is None:  # ``take`` may be under way, and this write lets it fail unless it is applied
             with suppress(LeaseNotFoundError, NoSpaceError):  # then it fails as well
@@ -167,7 +167,7 @@ class Claim:
             self._client._session.renewals.remove(self.lease._grant)
 
 
-async def linger(task: "asyncio.Future[Any]", seconds: float) -> None:
+async def linger(task: asyncio.Future[Any], seconds: float) -> None:
     """Wait for a cleanup, and only then pass on a cancellation. The program may close the client next."""
     now = asyncio.get_running_loop().time
     until, cancelled = now() + seconds, None

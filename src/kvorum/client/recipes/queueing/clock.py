@@ -40,7 +40,7 @@ class _Record(NamedTuple):
     """What the writer's own clock showed."""
 
     @staticmethod
-    def of(stored: KeyValue | None) -> "_Record":
+    def of(stored: KeyValue | None) -> _Record:
         """Return a stored record. The first also suits a put that was so slow that its clock is gone."""
         now = int(time.time())
         return _Record(*map(int, stored.value.split())) if stored else _Record(0, now, now, 0, now)
@@ -49,7 +49,7 @@ class _Record(NamedTuple):
         """Return the value that records a time."""
         return f"{self.lease} {self.start} {now} {self.term} {math.ceil(time.time())}"
 
-    async def read(self, client: "AsyncClient") -> tuple[int, bool]:
+    async def read(self, client: AsyncClient) -> tuple[int, bool]:
         """Return the time, and whether the lease goes on measuring it."""
         age, term = await _age(client, self.lease)
         if age >= 0 and term == self.term and self.start + age >= self.recent:
@@ -65,17 +65,17 @@ class Clock:
         self.key: Final = tickets.root + b"clock"
         self._later: Final = tickets.keys("later")
 
-    async def due(self, client: "AsyncClient", seconds: float) -> int:
+    async def due(self, client: AsyncClient, seconds: float) -> int:
         """Return when a delay ends that begins now, or 0 for no delay. A part of this second has passed."""
         if not seconds:
             return 0
         return await self.now(client, await client.get(self.key), is_needed=True) + math.ceil(seconds) + 1
 
-    async def peek(self, client: "AsyncClient", stored: KeyValue) -> int:
+    async def peek(self, client: AsyncClient, stored: KeyValue) -> int:
         """Return the time without writing."""
         return (await _Record.of(stored).read(client))[0]
 
-    async def now(self, client: "AsyncClient", stored: KeyValue | None, *, is_needed: bool = False) -> int:
+    async def now(self, client: AsyncClient, stored: KeyValue | None, *, is_needed: bool = False) -> int:
         """Return the time, and keep the clock going. Unless it ``is_needed``, remove one that is unused."""
         while True:
             record = _Record.of(stored)
@@ -101,7 +101,7 @@ class Clock:
             stored = await client.get(self.key)
 
 
-async def _age(client: "AsyncClient", lease: int) -> tuple[int, int]:
+async def _age(client: AsyncClient, lease: int) -> tuple[int, int]:
     """Return the whole seconds since a leader has granted or taken over a lease, or -1, and the Raft term."""
     if not lease:
         return -1, 0
@@ -110,7 +110,7 @@ async def _age(client: "AsyncClient", lease: int) -> tuple[int, int]:
     return -1 if found.TTL < 0 else max(0, found.grantedTTL - found.TTL - 1), found.header.raft_term
 
 
-async def _revoke(client: "AsyncClient", lease: int) -> None:
+async def _revoke(client: AsyncClient, lease: int) -> None:
     if lease:
         with suppress(LeaseNotFoundError):
             await client.leases.revoke(lease)

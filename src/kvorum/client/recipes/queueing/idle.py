@@ -73,7 +73,7 @@ class Stop:
 class IdleWorker:
     """One worker's wait for an item. It must end with ``leave``."""
 
-    def __init__(self, client: "AsyncClient", search: Search, wait: Wait) -> None:
+    def __init__(self, client: AsyncClient, search: Search, wait: Wait) -> None:
         self._client: Final = client
         self._search: Final = search
         self._wait: Final = wait
@@ -117,7 +117,7 @@ class IdleWorker:
                 await wait.change(keys[1].key, keys.revision, wanted=is_deletion)
         return has_waited
 
-    async def _position(self, client: "AsyncClient") -> KeyValues:
+    async def _position(self, client: AsyncClient) -> KeyValues:
         """Return this worker's key, which is created if necessary, and the one before it."""
         if self._key:
             (keys,) = await ranges(client, self._last_two(self._create_revision))

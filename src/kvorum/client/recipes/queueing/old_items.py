@@ -49,7 +49,7 @@ class OldItems:
         assert found is not None
         return Ticket("", found[3].decode(), int(found[2] or 0), key=item.key, revision=item.mod_revision)
 
-    async def free(self, client: "AsyncClient", total: int) -> list[Ticket]:
+    async def free(self, client: AsyncClient, total: int) -> list[Ticket]:
         """Return the first free items of both kinds. ``total`` is the number of keys in ``items``."""
         hints, free, has_own = self._tickets.hints, [], False
         if not total or (total == hints.foreign_keys[0] and clock() < hints.foreign_keys[1]):
@@ -81,7 +81,7 @@ class OldItems:
         when = [ticket.unchanged, missing(self._claim(ticket.key))]
         return when, [Delete(ticket.key), Delete(self._counter(ticket))]
 
-    async def convert(self, client: "AsyncClient", ticket: Ticket) -> None:
+    async def convert(self, client: AsyncClient, ticket: Ticket) -> None:
         """Replace an item by a new one with the same place and attempts, if it is still free."""
         items, counters = await ranges(client, Get(ticket.key), Get(self._counter(ticket)))
         for item in items:
@@ -90,7 +90,7 @@ class OldItems:
             when, then = self.taking(self.ticket(item))
             await self._replace(client, item, attempts, when, then)
 
-    async def counts(self, client: "AsyncClient", revision: int) -> Counter[str]:
+    async def counts(self, client: AsyncClient, revision: int) -> Counter[str]:
         """Return the number of items in each state."""
         claims = KeyRange(self._claim(self.items.start), self._claim(self.items.end))
         taken = {kv.key async for kv in client.scan(claims, revision=revision, keys_only=True)}
@@ -104,25 +104,25 @@ class OldItems:
                     counts[held if self._claim(kv.key) in taken else "ready"] += 1
         return counts
 
-    async def failed(self, client: "AsyncClient") -> list[KeyValue]:
+    async def failed(self, client: AsyncClient) -> list[KeyValue]:
         """Return the items that are set aside."""
         return [kv async for kv in client.scan(self.aside) if self.kind(kv.key)]
 
-    async def last_error(self, client: "AsyncClient", item: KeyValue) -> str | None:
+    async def last_error(self, client: AsyncClient, item: KeyValue) -> str | None:
         """Return the error with which an item was set aside, if it is recorded."""
         error = await client.get(self._error(item))
         if error is None or error.mod_revision < item.create_revision:
             return None
         return error.value.decode(errors="ignore")  # the limit may have split the last character
 
-    async def retry(self, client: "AsyncClient", item: KeyValue) -> bool:
+    async def retry(self, client: AsyncClient, item: KeyValue) -> bool:
         """Replace an item by a new one, if it is still set aside."""
         when = [mod_revision(item.key) == item.mod_revision]
         return await self._replace(client, item, 0, when, [Delete(item.key), Delete(self._error(item))])
 
     async def _replace(
         self,
-        client: "AsyncClient",
+        client: AsyncClient,
         item: KeyValue,
         attempts: int,
         when: list[Comparison],

@@ -49,7 +49,7 @@ class Search:
         self.clock: Final = Clock(tickets)
         self.old: Final = OldItems(tickets)
 
-    async def free(self, client: "AsyncClient") -> Found:
+    async def free(self, client: AsyncClient) -> Found:
         """Return the first free items. They are either all old or all new."""
         tickets, hints, may_move = self.tickets, self.tickets.hints, True
         while True:
@@ -77,7 +77,7 @@ class Search:
         """Wait until an item may have become free."""
         await wait.change(prefix(self.tickets.all), found.revision, found.seconds, wanted=self._is_freed())
 
-    async def _read(self, client: "AsyncClient") -> list[KeyValues]:
+    async def _read(self, client: AsyncClient) -> list[KeyValues]:
         """Return the first waiting tickets, the running ones, the number of old items, and any delay."""
         tickets, hints = self.tickets, self.tickets.hints
         start, end = tickets.keys("ready")
@@ -100,7 +100,7 @@ class Search:
             hints.horizon = max(hints.horizon, horizon)
         return found
 
-    async def _lost(self, client: "AsyncClient", running: KeyValues) -> list[Ticket]:
+    async def _lost(self, client: AsyncClient, running: KeyValues) -> list[Ticket]:
         """Return the running tickets that have no claim. Their values are read only if there are any."""
         keys = {kv.key for kv in running}
         if not (lost := {key for key in keys if not key.endswith(CLAIM) and key + CLAIM not in keys}):
@@ -116,7 +116,7 @@ class Search:
         return self.tickets.key("ready", f"{end[:8]}-{end[8:]}")
 
     async def _due(
-        self, client: "AsyncClient", found: KeyValue, *, is_idle: bool
+        self, client: AsyncClient, found: KeyValue, *, is_idle: bool
     ) -> tuple[list[Ticket], float]:
         """Return the first tickets whose delay has ended, and the seconds until the next may have."""
         tickets, stored = self.tickets, found if found.key == self.clock.key else None
@@ -132,7 +132,7 @@ class Search:
             return [], max(left - 1, limits.QUEUE_DELAY_CHECK_SECONDS)
         return [], math.inf
 
-    async def _delayed(self, client: "AsyncClient", until: int, limit: int) -> list[Ticket]:
+    async def _delayed(self, client: AsyncClient, until: int, limit: int) -> list[Ticket]:
         keys = self.tickets.due(until)
         return await self.tickets.first(client, keys, await client.range(keys, limit=limit))
 
@@ -143,7 +143,7 @@ class Search:
             return self.tickets.failed(ticket, _ABANDONED)
         return self.tickets.ready(ticket if ticket.attempts == 1 else ticket.behind(revision))
 
-    async def _move(self, client: "AsyncClient", moves: Sequence[tuple[Ticket, Put]]) -> None:
+    async def _move(self, client: AsyncClient, moves: Sequence[tuple[Ticket, Put]]) -> None:
         for batch in batches(moves):
             await client.txn(then=[Txn([old.unchanged], [Delete(old.key), new]) for old, new in batch])
 

@@ -86,11 +86,11 @@ class Ticket(NamedTuple):
         """The condition that no other worker has moved the ticket."""
         return mod_revision(self.key) == self.revision
 
-    def started(self, limit: int, key: bytes) -> "Ticket":
+    def started(self, limit: int, key: bytes) -> Ticket:
         """Return the ticket of the next attempt."""
         return Ticket(self.item, self.order, self.attempts + 1, limit, self.stops, "", key)
 
-    def behind(self, revision: int) -> "Ticket":
+    def behind(self, revision: int) -> Ticket:
         """Return the ticket with a place behind the items of its priority that were put before a revision."""
         return self._replace(order=order_of(int(self.order[:8], 16) - _MIDDLE, revision))
 
@@ -126,14 +126,14 @@ class Hints:
     id_lease_until: float = 0.0
 
 
-_HINTS: Final["weakref.WeakKeyDictionary[ClientSession, dict[bytes, Hints]]"] = weakref.WeakKeyDictionary()
+_HINTS: Final[weakref.WeakKeyDictionary[ClientSession, dict[bytes, Hints]]] = weakref.WeakKeyDictionary()
 
 
 @final
 class Tickets:
     """The keys of one queue."""
 
-    def __init__(self, client: "AsyncClient", name: Text) -> None:
+    def __init__(self, client: AsyncClient, name: Text) -> None:
         if not name or b"/.q/" in encode(name):
             raise ValueError(f'a queue needs a name without "/.q/", as in queue("mails"), not {name!r}')
         self.all: Final = encode(name) + b"/"
@@ -145,7 +145,7 @@ class Tickets:
             known.clear()
         self.hints: Final = known.setdefault(self.all, Hints())
 
-    def wait(self, client: "AsyncClient", seconds: Seconds | None = None) -> Wait:
+    def wait(self, client: AsyncClient, seconds: Seconds | None = None) -> Wait:
         """Return a wait of a worker."""
         return Wait(client, self.subject, seconds, has_worked=self.hints.has_worked)
 
@@ -179,7 +179,7 @@ class Tickets:
                 tickets.append(Ticket(item, order, *counts, error, kv.key, kv.mod_revision))
         return tickets
 
-    async def first(self, client: "AsyncClient", keys: KeyRange, page: KeyValues) -> list[Ticket]:
+    async def first(self, client: AsyncClient, keys: KeyRange, page: KeyValues) -> list[Ticket]:
         """Return the tickets in the first page of a range. If it has only other keys, read on."""
         while not (tickets := self.parse(page)) and page.more:
             page = await client.range(KeyRange(page[-1].key + b"\0", keys.end), limit=limits.QUEUE_PAGE_ITEMS)
@@ -201,7 +201,7 @@ class Tickets:
 
     async def add(
         self,
-        client: "AsyncClient",
+        client: AsyncClient,
         item: str,
         value: bytes,
         when: list[Comparison],
@@ -236,7 +236,7 @@ class Tickets:
         return writes
 
     async def end(
-        self, client: "AsyncClient", tickets: Sequence[Ticket], write: Callable[[int], Awaitable[T]]
+        self, client: AsyncClient, tickets: Sequence[Ticket], write: Callable[[int], Awaitable[T]]
     ) -> T:
         """Call ``write`` with the lease for ``ending``. It is 0 in a full store, which accepts no put."""
         hints = self.hints
@@ -302,7 +302,7 @@ def reads_of(done: TxnResult) -> list[KeyValues]:
     return [KeyValues(result, result.total, result.more, done.revision) for result in found]
 
 
-async def ranges(client: "AsyncClient", *operations: Operation) -> list[KeyValues]:
+async def ranges(client: AsyncClient, *operations: Operation) -> list[KeyValues]:
     """Execute operations in one transaction, and return what they have read."""
     return reads_of(await client.txn(then=operations))
 

@@ -44,7 +44,7 @@ _Planned: TypeAlias = tuple[Difference, KeyValue | None]
 """A change, and the key as it is now."""
 
 
-async def plan_delete(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def plan_delete(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the preview for the deletion of the selected keys. A batch has ``ranges`` with just its keys."""
     selection = SelectedKeys(call)
     most_ranges = call.number("max_ops", 1, limits.BATCH_OPERATIONS)
@@ -63,7 +63,7 @@ async def plan_delete(call: PageCall) -> AsyncGenerator[Answer, None]:
         yield {"rows": rows, "ranges": ranges, "revision": selection.revision}
 
 
-async def plan_copy(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def plan_copy(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the preview for a copy of the selected keys, with the prefix ``target`` in place of ``source``.
 
     ``renames`` also deletes the originals. Without ``overwrites``, a key is skipped if its new name exists.
@@ -107,7 +107,7 @@ def _new_name(call: PageCall) -> Callable[[bytes], bytes]:
     return rename
 
 
-async def plan_import(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def plan_import(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the preview for a ``piece`` of a file in Base64. The last one ``is_last``.
 
     The first message has the ``position`` for the next piece, and the number of ``leased`` keys that are left
@@ -127,7 +127,7 @@ async def plan_import(call: PageCall) -> AsyncGenerator[Answer, None]:
         file = await asyncio.to_thread(KeyFile, piece, choices, position, is_last=call.flag("is_last"))
     except KeyFileError as error:
         raise ConsoleError("invalid", f"{error}{_ADVICE.get(error.choice, '')}") from None
-    except (AttributeError, ArithmeticError, LookupError, TypeError, ValueError):
+    except AttributeError, ArithmeticError, LookupError, TypeError, ValueError:
         raise ConsoleError("invalid", _BAD_POSITION) from None
     yield {"position": encode(asdict(position)), "leased": file.skipped}
     if wanted := [KeyValue(key, value, 0, 0, 0, 0) for key, value in sorted(file.values.items())]:
@@ -139,7 +139,7 @@ async def plan_import(call: PageCall) -> AsyncGenerator[Answer, None]:
             yield batch
 
 
-async def plan_restore(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def plan_restore(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the preview that restores the keys below ``prefix`` that revisions ``first`` to ``last`` deleted.
 
     ``selected`` is optional, and narrows the keys. A key gets the value that it had last.
@@ -178,7 +178,7 @@ async def _take(source: AsyncIterator[KeyValue]) -> list[KeyValue]:
     return taken
 
 
-async def plan_revert(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def plan_revert(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the preview that makes the selected keys and branches as they were at ``revision``."""
     ranges = SelectedKeys(call).ranges
 
@@ -192,7 +192,7 @@ async def plan_revert(call: PageCall) -> AsyncGenerator[Answer, None]:
         yield batch
 
 
-async def plan_undo(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def plan_undo(call: PageCall) -> AsyncGenerator[Answer]:
     """Do the same for the ``keys`` that a batch has written."""
     if keys := sorted({one.key() for one in call.objects("keys", limits.BATCH_KEYS)}):
         async for batch in _reverted(call, keys[0], lambda revision: _find(call.client, keys, revision)):

@@ -20,7 +20,7 @@ from kvorum.errors import RESOURCE_EXHAUSTED
 from kvorum.runtime.backoff import backoff
 
 
-async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
+async def follow(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the messages about the keys with ``prefix``."""
     keys = prefix(call.data("prefix"))
     pauses = 0

@@ -40,7 +40,7 @@ class SelectedKeys:
         start, end = self.ranges[after - 1]
         return key == start or key < end or end == b"\0"
 
-    async def slices(self) -> AsyncGenerator[tuple[KeyRange, KeyValues], None]:
+    async def slices(self) -> AsyncGenerator[tuple[KeyRange, KeyValues]]:
         """Yield the selected keys in their order. Each slice has at least one, and comes with its range."""
         for keys in self.ranges:
             start, done = keys.start, 0
@@ -52,7 +52,7 @@ class SelectedKeys:
                     start = end
 
 
-async def export(call: PageCall) -> AsyncGenerator[bytes, None]:
+async def export(call: PageCall) -> AsyncGenerator[bytes]:
     """Yield the selected keys as of ``revision``, as ``etcdctl get -w json`` prints them. 0 is now."""
     selection = SelectedKeys(call, call.revision("revision", 0))
     request = pb.RangeRequest(key=selection.ranges[0].start, count_only=True)

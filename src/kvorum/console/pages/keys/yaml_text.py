@@ -105,7 +105,7 @@ def _mean_the_same(first: str, second: str) -> bool:
 
     try:
         return meaning(first) == meaning(second)
-    except (yaml.YAMLError, _TooLargeError):
+    except yaml.YAMLError, _TooLargeError:
         return False
 
 

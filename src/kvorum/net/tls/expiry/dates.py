@@ -59,7 +59,7 @@ class CertificateExpiry(NamedTuple):
         """Return whether it has expired, or is about to."""
         return self._ends_within(limits.CERTIFICATE_ACTION_DAYS, limits.CERTIFICATE_ACTION_SHARE, now)
 
-    def used_by(self, use: str) -> "CertificateExpiry":
+    def used_by(self, use: str) -> CertificateExpiry:
         """Return a copy for a port or a caller."""
         return self._replace(use=f"{use}'s CA" if self.kind == "ca" else use)
 
@@ -75,7 +75,7 @@ def expiry_of(der: bytes, use: str, file: str = "") -> CertificateExpiry | None:
         return None
 
 
-def expiry_of_parsed(found: "x509.Certificate", use: str = "", file: str = "") -> CertificateExpiry | None:
+def expiry_of_parsed(found: x509.Certificate, use: str = "", file: str = "") -> CertificateExpiry | None:
     """Return the expiry of a parsed certificate, or None if its dates are malformed."""
     try:
         begin, end = found.not_valid_before_utc.timestamp(), found.not_valid_after_utc.timestamp()
@@ -113,7 +113,7 @@ def _read(path: str) -> list[bytes]:
         return []
 
 
-def _parse(certificates: Sequence[bytes], path: str, kind: str) -> dict[CertificateExpiry, "ChainLink"]:
+def _parse(certificates: Sequence[bytes], path: str, kind: str) -> dict[CertificateExpiry, ChainLink]:
     from kvorum.net.tls.trust.chain_link import ChainLink  # loads cryptography
 
     return {
@@ -123,9 +123,7 @@ def _parse(certificates: Sequence[bytes], path: str, kind: str) -> dict[Certific
     }
 
 
-def _is_renewed(
-    old: CertificateExpiry, link: "ChainLink", others: dict[CertificateExpiry, "ChainLink"]
-) -> bool:
+def _is_renewed(old: CertificateExpiry, link: ChainLink, others: dict[CertificateExpiry, ChainLink]) -> bool:
     """Return whether another certificate with the same name and key lasts longer."""
     return any(
         expiry.end_seconds > old.end_seconds
@@ -135,7 +133,7 @@ def _is_renewed(
 
 
 def _needed(
-    authorities: dict[CertificateExpiry, "ChainLink"], chain: list["ChainLink"]
+    authorities: dict[CertificateExpiry, ChainLink], chain: list[ChainLink]
 ) -> list[CertificateExpiry]:
     """Return the authorities that have signed the chain, and the newest one of each name.
 

@@ -195,7 +195,7 @@ class ChainLink:
             return "x509: too many intermediates for path length constraint"
         return ""
 
-    def signature_refusal(self, issuer: "ChainLink") -> str:
+    def signature_refusal(self, issuer: ChainLink) -> str:
         """Return why the signature is not one of ``issuer``, or ""."""
         own = self.parsed
         with suppress(InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):

@@ -5,8 +5,6 @@ LMDB's compacting copy cannot sync in parts. It is also slow for values that are
 each costs two writes and a switch between two threads.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -48,6 +48,6 @@ def _damage(path: str, tables: Collection[bytes]) -> DamagedDatabaseError | None
                 return DamagedDatabaseError(path, "it has lost one of its tables")
     except DamagedDatabaseError as error:
         return error
-    except (BackendError, OSError, PageError):
+    except BackendError, OSError, PageError:
         pass
     return None

@@ -64,7 +64,7 @@ class FileIdentity(NamedTuple):
     lock: int
 
     @classmethod
-    def of(cls, path: str) -> "FileIdentity":
+    def of(cls, path: str) -> FileIdentity:
         """Return the identity of the files that now exist at a path.
 
         Raises:
@@ -85,7 +85,7 @@ class FileIdentity(NamedTuple):
 class CommittedTables:
     """The tables of one commit, in a read transaction that the caller ends."""
 
-    def __init__(self, path: str, txn: "lmdb.Transaction[bytes]", tables: dict[bytes, TableRecords]) -> None:
+    def __init__(self, path: str, txn: lmdb.Transaction[bytes], tables: dict[bytes, TableRecords]) -> None:
         self._path: Final = path
         self._txn: Final = txn
         self._tables: Final = tables
@@ -249,7 +249,7 @@ class CommittedReader(CommittedTables):
         self._txn.abort()
         self._env.close()
 
-    def __enter__(self) -> "CommittedReader":
+    def __enter__(self) -> CommittedReader:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -283,7 +283,7 @@ class BulkTable:
 
     __slots__ = ("_writer", "name")
 
-    def __init__(self, writer: "BulkWriter", name: bytes) -> None:
+    def __init__(self, writer: BulkWriter, name: bytes) -> None:
         self._writer = writer
         self.name: Final = name
 

@@ -4,8 +4,6 @@ py-lmdb 3 contains both LMDB 0.9 and LMDB 1.0, and opens each file with the rele
 also be built against the system's library. ``pages.py`` has the layout of both releases' files.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -107,7 +107,7 @@ class DamagedFile:
         """Close the file."""
         self._file.close()
 
-    def __enter__(self) -> "DamagedFile":
+    def __enter__(self) -> DamagedFile:
         return self
 
     def __exit__(self, *_: object) -> None:

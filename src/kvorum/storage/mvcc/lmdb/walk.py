@@ -102,7 +102,7 @@ def writable_ranges(path: str) -> list[tuple[int, int]]:
         with closing(PageFile(path)) as file:
             walk = Walk(file, file.newest_meta())
             finish(walk.check_free_list())
-    except (PageError, BackendError, OSError):
+    except PageError, BackendError, OSError:
         return [(0, 0)]
     pages = _FOLIO_BYTES // file.page_bytes
     last = file.pages // pages

@@ -77,7 +77,7 @@ class _Checker:
             return
         try:
             view = parse(kv)
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             self.problem(f"{where} is not a KeyValue")
             return
         self.order(packed, where)

@@ -21,8 +21,6 @@ revisions that must be removed. The reason: the revisions of a key are deleted o
 them is left, the change that superseded them is left, too.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -13,8 +13,6 @@ last one that was copied. Of the other tables, the backend collects the changed 
 A crash leaves a complete database: the old one before the rename, the new one after it.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, TypeAlias, final

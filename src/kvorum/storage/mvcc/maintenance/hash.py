@@ -26,8 +26,6 @@ For them, a tombstone of the revision R is a record that the compaction keeps, a
 its own tables, so this hash is equal only between Kvorum members with the same history.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from typing import TYPE_CHECKING, Final, NamedTuple, final
 

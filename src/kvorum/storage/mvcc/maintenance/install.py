@@ -10,8 +10,6 @@ LMDB's lock file moves with its database. Each rename is atomic, and the databas
 before or between the renames leaves a complete database and an unused lock file, which LMDB recreates.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final

@@ -14,17 +14,17 @@ if TYPE_CHECKING:
     from kvorum.tools.ctl.commands.keys import Params, Words
 
 
-def run_version(session: Session, words: "Words", params: "Params") -> None:
+def run_version(session: Session, words: Words, params: Params) -> None:
     """Print the versions of etcdctl, the API and this program."""
     minor = ETCD_VERSION.rpartition(".")[0]
     print(f"etcdctl version: {ETCD_VERSION}\nAPI version: {minor}\nkvorumctl version: {__version__}")
 
 
-def run_options(session: Session, words: "Words", params: "Params") -> None:
+def run_options(session: Session, words: Words, params: Params) -> None:
     """Print the flags that all commands have."""
     print(f"The following options can be passed to any command:\n\n{flags_help(global_options())}", end="")
 
 
-def run_completion(session: Session, words: "Words", params: "Params") -> None:
+def run_completion(session: Session, words: Words, params: Params) -> None:
     """Print a script for a shell."""
     print(script([os.fsdecode(word) for word in words], program_name(NAMES)))

@@ -120,7 +120,7 @@ def _run(session: Session, command: Words, place: Place) -> None:
     async def guard() -> None:
         place.guard()
 
-    def supervise(child: "subprocess.Popen[bytes]") -> None:
+    def supervise(child: subprocess.Popen[bytes]) -> None:
         while child.poll() is None and not place.in_doubt:
             with suppress(subprocess.TimeoutExpired):
                 child.wait(_POLL_SECONDS)

@@ -102,7 +102,7 @@ def _request(keys: Words, params: Params) -> pb.WatchCreateRequest:
     )
 
 
-def print_watch(session: Session, watch: "ResponseWatch", command: Words) -> None:
+def print_watch(session: Session, watch: ResponseWatch, command: Words) -> None:
     """Print the responses of a watch as they arrive, and run the command for each event."""
     for response in session.client.responses(watch):
         if response.canceled:
@@ -164,7 +164,7 @@ def _interactive(session: Session, environment: Words) -> None:
             watches.append(_begin(session, words[1:], environment))
 
 
-def _begin(session: Session, words: Sequence[str], environment: Words) -> "ResponseWatch":
+def _begin(session: Session, words: Sequence[str], environment: Words) -> ResponseWatch:
     command = CommandNode("watch", watch_options, words="[KEY] [RANGE_END] [-- COMMAND]")
     line = parse(words, command)
     raw = [os.fsencode(word) for word in line.words]

@@ -252,7 +252,7 @@ def _write(session: Session, revert: Revert, present: int, say: Say) -> None:
     try:
         with ProgressLine("Reverting keys", total) as progress:
             revert.write(progress)
-    except (CtlError, KeyboardInterrupt):
+    except CtlError, KeyboardInterrupt:
         done = f"at least {revert.reverted} of {_keys(total)} were reverted"
         session.streams.error(f"{done}; run the command again for the rest\n")
         raise

@@ -182,7 +182,7 @@ def run_history(session: Session, words: Words, params: Params) -> None:
             raise
 
 
-def _print_changes(session: Session, keys: KeyRange, changes: "_ChangePrinter") -> None:
+def _print_changes(session: Session, keys: KeyRange, changes: _ChangePrinter) -> None:
     """Print the changes that follow the printed ones, up to the present revision of the cluster."""
     # This read is linearizable, so a member that lags or has no quorum cannot give a shorter history.
     last = session.range(pb.RangeRequest(key=keys.start, count_only=True)).header.revision
@@ -206,7 +206,7 @@ def _print_changes(session: Session, keys: KeyRange, changes: "_ChangePrinter") 
             changes.show(found)
 
 
-def _print_compacted(session: Session, keys: KeyRange, revision: int, changes: "_ChangePrinter") -> None:
+def _print_compacted(session: Session, keys: KeyRange, revision: int, changes: _ChangePrinter) -> None:
     """Print the versions that a compaction has kept, and say that the older ones are gone."""
     request = pb.RangeRequest(
         key=keys.start,
