@@ -12,7 +12,6 @@ from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TypeAlias
 
 import grpc
 from tests.support.certificates import Authority
@@ -25,7 +24,7 @@ from bench.harness.load.h2load import RUN_SECONDS, LoadError
 from bench.harness.model import HTTP_FLAG, METRICS_FLAG, Bench, Part, Row, Sample, Sizes
 from bench.harness.servers import Server, with_slow_syncs
 
-Samples: TypeAlias = dict[str, dict[str, list[Sample]]]
+type Samples = dict[str, dict[str, list[Sample]]]
 """The samples by row name, then by server: one for each round."""
 
 

@@ -15,7 +15,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from tests.support.client import Client
 from tests.support.process import Member, Program
@@ -30,8 +30,8 @@ RANGE_KEYS: Final = 10_000
 _RANGES: Final = 15
 _PAIR_ROUNDS: Final = 3
 
-Load: TypeAlias = Callable[[Member], float]
-Kind: TypeAlias = tuple[Program, Sequence[str]]
+type Load = Callable[[Member], float]
+type Kind = tuple[Program, Sequence[str]]
 """The program and the flags of a member."""
 
 

@@ -301,7 +301,7 @@ class Cluster:
         )
 
 
-def once_in_sync(promote: Callable[[], T]) -> T:
+def once_in_sync[T](promote: Callable[[], T]) -> T:
     """Return the result of a learner's promotion.
 
     The leader refuses that until the learner's acknowledgement has arrived, which may be after

@@ -4,7 +4,7 @@ import asyncio
 import random
 from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from google.protobuf.message import Message
 
@@ -14,7 +14,7 @@ from tests.sim.storms.cluster import StormCluster
 from tests.sim.storms.member import StormMember
 from tests.sim.storms.profile import StormProfile
 
-Scenario: TypeAlias = Callable[[StormCluster], Coroutine[Any, Any, None]]
+type Scenario = Callable[[StormCluster], Coroutine[Any, Any, None]]
 _LONGEST_SECONDS: Final = 600.0
 """Simulated time after which a scenario fails. The calls of a member that has failed never return."""
 

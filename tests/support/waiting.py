@@ -16,7 +16,7 @@ class WaitError(AssertionError):
     """A condition did not become true in time. The text names it and the last value."""
 
 
-def wait_until(
+def wait_until[T](
     look: Callable[[], T | None],
     what: str = "the condition",
     deadline_seconds: float = WAIT_SECONDS,

@@ -6,7 +6,7 @@ goes by the user's name. A token proves that name when the call begins, and may 
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum import errors
 from kvorum.errors import EtcdError
@@ -15,7 +15,7 @@ from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.state.auth.identity import ANONYMOUS, Identity, identity_of
 from kvorum.state.auth.store import AuthStore
 
-Refuses: TypeAlias = Callable[[Identity], EtcdError | None]
+type Refuses = Callable[[Identity], EtcdError | None]
 """Returns why a user may not continue a call, or None."""
 
 

@@ -22,7 +22,7 @@ Waits use the monotonic clock. The wall clock can only hasten a full snapshot, o
 from dataclasses import dataclass
 from enum import Enum, StrEnum
 from math import inf
-from typing import Final, NamedTuple, TypeAlias, final
+from typing import Final, NamedTuple, final
 
 from kvorum.archive.names import NO_DIGEST, ChangesFile, ClockStep, FullSnapshot, Mark
 from kvorum.archive.retention import Retention
@@ -162,9 +162,7 @@ class RecordClockStep(NamedTuple):
     step: ClockStep
 
 
-Action: TypeAlias = (
-    ListTimeline | UploadChanges | UploadSnapshot | RemoveExpired | RecordHash | RecordClockStep
-)
+type Action = ListTimeline | UploadChanges | UploadSnapshot | RemoveExpired | RecordHash | RecordClockStep
 JOB_OF: Final[dict[type, Work]] = {
     ListTimeline: Work.LISTING,
     UploadChanges: Work.CHANGES,

@@ -18,7 +18,7 @@ timeout, so all TTLs up to the largest such minimum count as equal.
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from hashlib import sha256
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvorum.base.steps import Steps
 from kvorum.config.settings import MAX_ELECTION_MS
@@ -30,13 +30,13 @@ from kvorum.storage.mvcc.backend import BackendSnapshot
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.tables import NODE_TABLE, client_node_checksums
 
-StateHash: TypeAlias = dict[str, str]
+type StateHash = dict[str, str]
 """The hash of each part, by its name."""
 USERS: Final = "users"
 LEASES: Final = "leases"
 V2_KEYS: Final = "v2 keys"
 
-_Records: TypeAlias = Iterator[tuple[bytes, bytes]]
+type _Records = Iterator[tuple[bytes, bytes]]
 
 _STEP_RECORDS: Final = 250
 _LARGEST_MINIMUM_TTL: Final = minimum_ttl(MAX_ELECTION_MS, 1)

@@ -22,12 +22,12 @@ class BesideLoop(Protocol):
         """Return the call's result, or raise its error."""
 
 
-async def beside_loop(call: Callable[[], T]) -> T:
+async def beside_loop[T](call: Callable[[], T]) -> T:
     """Run a call to the store. A store that hangs holds only this thread, and not the end of the program."""
     return await in_own_thread(partial(_without_panic, call), "kvorum-archive", daemon=True)
 
 
-def _without_panic(call: Callable[[], T]) -> T:
+def _without_panic[T](call: Callable[[], T]) -> T:
     """Turn a library's panic into an error, because it would pass all handlers and end the calling task."""
     try:
         return call()

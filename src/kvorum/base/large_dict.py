@@ -6,7 +6,7 @@ second. Nothing else runs meanwhile. This class consists of many dicts, and each
 
 from collections.abc import Iterable, Iterator
 from itertools import chain
-from typing import Final, Generic, TypeVar, final
+from typing import Final, TypeVar, final
 
 from kvorum.base.steps import interruptible
 
@@ -17,7 +17,7 @@ MASK: Final = _PARTS - 1
 
 
 @final
-class LargeDict(Generic[Value]):
+class LargeDict[Value]:
     """Maps keys to values, with the methods of ``dict`` that the key index and the lessor need.
 
     The dict of a key is ``parts[hash(key) & MASK]``. Hot functions use it directly.

@@ -5,7 +5,7 @@ A piece is bytes, or *deferred*: then its bytes wait in a temporary file until t
 """
 
 from collections.abc import Callable, Iterable
-from typing import Final, Protocol, TypeAlias, final
+from typing import Final, Protocol, final
 
 GATHERED_BYTES: Final = 240 * 1024
 """Shorter parts of a response are joined into one piece."""
@@ -29,8 +29,8 @@ class DeferredPiece(Protocol):
         """
 
 
-Piece: TypeAlias = bytes | DeferredPiece
-Keep: TypeAlias = Callable[[bytes, int], Piece]
+type Piece = bytes | DeferredPiece
+type Keep = Callable[[bytes, int], Piece]
 """Gets the next bytes of a response and its size with them, and returns their piece. May raise EtcdError."""
 
 

@@ -1,13 +1,13 @@
 """A queue that serves its owners in rotation, so that one with many items does not delay the others."""
 
 from collections import OrderedDict
-from typing import Final, Generic, TypeVar, final
+from typing import Final, TypeVar, final
 
 T = TypeVar("T")
 
 
 @final
-class RoundRobin(Generic[T]):
+class RoundRobin[T]:
     """Distinct items by owner. The items of one owner keep their order."""
 
     __slots__ = ("queues",)

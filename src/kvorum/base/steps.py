@@ -5,13 +5,13 @@ result.
 """
 
 from collections.abc import Generator, Iterable, Iterator
-from typing import TypeAlias, TypeVar
+from typing import TypeVar
 
 T = TypeVar("T")
-Steps: TypeAlias = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 
 
-def finish(steps: Steps[T]) -> T:
+def finish[T](steps: Steps[T]) -> T:
     """Run all steps at once and return the result."""
     while True:
         try:
@@ -21,7 +21,7 @@ def finish(steps: Steps[T]) -> T:
             return value
 
 
-def interruptible(items: Iterable[T]) -> Iterator[T]:
+def interruptible[T](items: Iterable[T]) -> Iterator[T]:
     """Yield the items, and let other threads run between them.
 
     A loop of a compiled module keeps the interpreter lock until it ends. This module is not compiled, so the

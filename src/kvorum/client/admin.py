@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
 from operator import index
-from typing import TYPE_CHECKING, Final, Literal, SupportsIndex, TypeAlias, final
+from typing import TYPE_CHECKING, Final, Literal, SupportsIndex, final
 
 from kvorum.client import limits
 from kvorum.client.errors import AuthenticationError, EtcdError, UnavailableError, error_of
@@ -96,7 +96,7 @@ class LeaseStatus:
         return self.id
 
 
-Access: TypeAlias = Literal["read", "write", "readwrite"]
+type Access = Literal["read", "write", "readwrite"]
 
 
 @final

@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import timedelta
 from numbers import Real
 from operator import index
-from typing import TYPE_CHECKING, SupportsIndex, TypeAlias
+from typing import TYPE_CHECKING, SupportsIndex
 
 from kvorum.client import limits
 from kvorum.client.errors import (
@@ -24,10 +24,10 @@ from kvorum.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from kvorum.client.transport.session import ClientSession
 
-Ttl: TypeAlias = float | timedelta
+type Ttl = float | timedelta
 """A time to live, in seconds or as a ``timedelta``."""
 
-Seconds: TypeAlias = float | timedelta
+type Seconds = float | timedelta
 """Any other duration, in seconds or as a ``timedelta``."""
 
 

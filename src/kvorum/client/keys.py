@@ -1,10 +1,10 @@
 """Keys, and ranges of keys: what most calls take as their first argument."""
 
-from typing import Final, NamedTuple, TypeAlias, final
+from typing import Final, NamedTuple, final
 
 from kvorum.base.key_range import prefix_end
 
-Text: TypeAlias = str | bytes
+type Text = str | bytes
 """A key or a value. A ``str`` is encoded as UTF-8."""
 
 _FIRST_KEY: Final = b"\0"
@@ -30,7 +30,7 @@ class WithoutStart(KeyRange):  # type: ignore[misc]  # it is final for users
     __slots__ = ()
 
 
-Keys: TypeAlias = str | bytes | KeyRange
+type Keys = str | bytes | KeyRange
 """One key, or a range."""
 
 

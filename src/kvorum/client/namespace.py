@@ -6,7 +6,7 @@ just before a request is sent, so recipes do not depend on the prefix. Sans-IO. 
 """
 
 from collections.abc import Iterable
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from google.protobuf.message import Message
 
@@ -16,9 +16,7 @@ from kvorum.errors import ERR_EMPTY_KEY
 from kvorum.proto import kv_pb2, rpc_pb2
 
 _FROM_KEY: Final = b"\0"
-_KeyRequest: TypeAlias = (
-    rpc_pb2.RangeRequest | rpc_pb2.PutRequest | rpc_pb2.DeleteRangeRequest | rpc_pb2.Compare
-)
+type _KeyRequest = rpc_pb2.RangeRequest | rpc_pb2.PutRequest | rpc_pb2.DeleteRangeRequest | rpc_pb2.Compare
 _TRANSLATED: Final[dict[str, tuple[type[Message], type[Message]]]] = {
     "/etcdserverpb.KV/Range": (rpc_pb2.RangeRequest, rpc_pb2.RangeResponse),
     "/etcdserverpb.KV/Put": (rpc_pb2.PutRequest, rpc_pb2.PutResponse),

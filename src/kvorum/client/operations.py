@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from inspect import GEN_CLOSED, getgeneratorstate, isgenerator
 from operator import index
-from typing import Final, Generic, Literal, SupportsIndex, TypeAlias, TypeVar, final
+from typing import Final, Literal, SupportsIndex, TypeVar, final
 
 from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
 from kvorum.client.mistakes import check_bounded, check_granted, check_not_negative, check_range
@@ -22,7 +22,7 @@ from kvorum.proto import rpc_pb2 as pb
 Name = TypeVar("Name")
 T = TypeVar("T")
 
-SortBy: TypeAlias = Literal["key", "version", "create_revision", "mod_revision", "value"]
+type SortBy = Literal["key", "version", "create_revision", "mod_revision", "value"]
 _TARGETS = {
     "key": pb.RangeRequest.KEY,
     "version": pb.RangeRequest.VERSION,
@@ -228,7 +228,7 @@ def _comparison(item: object, namespace: bytes | None) -> pb.Compare:
     raise TypeError(f"a condition is a comparison such as `version(key) == 1`, not {type(item).__name__}")
 
 
-def one_of(choices: Mapping[Name, T], name: Name, argument: str) -> T:
+def one_of[Name, T](choices: Mapping[Name, T], name: Name, argument: str) -> T:
     """Return what a name stands for. Raises ValueError, with the names that ``argument`` may have."""
     if name not in choices:
         raise ValueError(f"{argument} is one of {', '.join(map(repr, choices))}, not {name!r}")
@@ -260,7 +260,7 @@ class Comparison:
         )
 
 
-_Target: TypeAlias = Literal["version", "create_revision", "mod_revision", "value", "lease"]
+type _Target = Literal["version", "create_revision", "mod_revision", "value", "lease"]
 _COMPARED: Final[dict[_Target, pb.Compare.CompareTarget]] = {
     "version": pb.Compare.VERSION,
     "create_revision": pb.Compare.CREATE,
@@ -275,7 +275,7 @@ _INT64: Final = range(-(2**63), 2**63)
 
 
 @final
-class Subject(Generic[T]):
+class Subject[T]:
     """What a comparison compares. ``==``, ``!=``, ``<``, ``<=``, ``>`` and ``>=`` return a comparison.
 
     For a range, the comparison must be true for each of its keys. A range without keys is compared like a

@@ -40,7 +40,7 @@ class Tls(NamedTuple):
         return f"Tls({', '.join(fields)})"
 
 
-def hidden_tls(tls: T) -> T:
+def hidden_tls[T](tls: T) -> T:
     """Hide the fields that have the contents of a file in place of its name, since that may be a key."""
     if isinstance(tls, Tls) and any(map(_is_contents, tls)):
         return cast("T", Tls._make(hidden(_text(one)) if _is_contents(one) else one for one in tls))

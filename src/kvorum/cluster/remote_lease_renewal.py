@@ -7,7 +7,7 @@ None, and ``server/leases/requests.py`` retries it. Source: etcd ``server/lease/
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Final, Generic, TypeVar, final
+from typing import Final, TypeVar, final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -62,7 +62,7 @@ NO_SENDER: Final = (0, 0)
 
 
 @final
-class RemoteLessor(Generic[T]):
+class RemoteLessor[T]:
     """Sends one kind of request to another member that leads. ``sender`` describes this member."""
 
     def __init__(

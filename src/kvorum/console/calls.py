@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeAlias, TypeVar, final
+from typing import Any, Final, TypeVar, final
 
 from kvorum import errors
 from kvorum.base.golang import MAX_INT64
@@ -26,7 +26,7 @@ from kvorum.client import (
 from kvorum.client.transport.member_errors import was_not_executed
 from kvorum.diagnosis.inspect import NeedsKvorumError
 
-Answer: TypeAlias = dict[str, Any]
+type Answer = dict[str, Any]
 _Choice = TypeVar("_Choice", bound=str)
 
 _STATUSES: Final = {

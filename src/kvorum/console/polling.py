@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from math import inf
-from typing import Any, Final, Generic, TypeVar, final
+from typing import Any, Final, TypeVar, final
 
 from kvorum.console import limits
 from kvorum.console.calls import Answer
@@ -25,7 +25,7 @@ async def changed_fields(poll: Callable[[], Awaitable[Answer]]) -> AsyncGenerato
         await asyncio.sleep(max(next_at - time.monotonic(), limits.POLL_SECONDS / 2))
 
 
-async def read_each(
+async def read_each[_Subject, _Result](
     read: Callable[[_Subject], Awaitable[_Result]], subjects: Sequence[_Subject]
 ) -> list[_Result]:
     """Return the result for each subject. Only a few reads run at the same time."""
@@ -36,7 +36,7 @@ async def read_each(
 
 
 @final
-class PacedReads(Generic[_Subject, _Result]):
+class PacedReads[_Subject, _Result]:
     """Repeats costly reads less often. ``read`` returns a result, and the seconds for which to keep it."""
 
     def __init__(self, read: Callable[[_Subject], Awaitable[tuple[_Result, float]]]) -> None:

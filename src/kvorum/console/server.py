@@ -13,7 +13,7 @@ import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum.client import EtcdError
 from kvorum.console import (
@@ -57,7 +57,7 @@ _HEADERS: Final = (
 )
 """For all answers. The policy forbids the pages to parse strings as HTML, so values cannot become code."""
 
-_Handler: TypeAlias = Callable[[HttpRequest], Awaitable[Answer | HttpResponse]]
+type _Handler = Callable[[HttpRequest], Awaitable[Answer | HttpResponse]]
 
 
 @final

@@ -5,7 +5,7 @@ All may raise ConsoleError and EtcdError. They are cancelled when the page no lo
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
@@ -42,8 +42,8 @@ from kvorum.console.pages.keys import (
     values,
 )
 
-CallHandler: TypeAlias = Callable[[PageCall], Awaitable[Answer] | AsyncGenerator[Answer]]
-FileHandler: TypeAlias = Callable[[PageCall], AsyncGenerator[bytes]]
+type CallHandler = Callable[[PageCall], Awaitable[Answer] | AsyncGenerator[Answer]]
+type FileHandler = Callable[[PageCall], AsyncGenerator[bytes]]
 
 READS: Final[dict[str, CallHandler]] = {
     # Keys

@@ -23,7 +23,7 @@ class NeedsKvorumError(EtcdError):
     """The member lacks the method."""
 
 
-async def ask(
+async def ask[R: Message](
     client: AsyncClient, endpoint: str | None, method: str, request: Message, response: type[R]
 ) -> R:
     """Return the answer of the member at an endpoint, or of any member.
@@ -41,7 +41,7 @@ async def ask(
         raise
 
 
-async def stream(
+async def stream[R: Message](
     client: AsyncClient, endpoint: str | None, method: str, request: Message, response: type[R]
 ) -> AsyncGenerator[R]:
     """Yield the messages of the member at an endpoint. Use it with ``aclosing``. Raises as ``ask``."""

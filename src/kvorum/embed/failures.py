@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from queue import Empty, SimpleQueue
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 
 class MemberDiedError(RuntimeError):
@@ -18,8 +18,8 @@ class MemberDiedError(RuntimeError):
     """The exit status. A negative one is the number of a signal."""
 
 
-OnFailure: TypeAlias = Callable[[MemberDiedError], object]
-_Waiter: TypeAlias = Callable[[MemberDiedError | None], object]
+type OnFailure = Callable[[MemberDiedError], object]
+type _Waiter = Callable[[MemberDiedError | None], object]
 
 
 def died(name: str, status: int, reason: str) -> MemberDiedError:

@@ -3,15 +3,15 @@
 import os
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, TypeAlias, TypeVar, cast, final
+from typing import Any, Final, TypeVar, cast, final
 
 from kvorum.base.golang import parse_bool
 from kvorum.client.address import refuse_secrets
 from kvorum.client.transport.hidden import hidden, hidden_urls
 
 T = TypeVar("T")
-Plain: TypeAlias = str | int | float | os.PathLike[str]
-FlagValue: TypeAlias = Plain | Iterable[Plain]
+type Plain = str | int | float | os.PathLike[str]
+type FlagValue = Plain | Iterable[Plain]
 """True and False for switches, a list for several URLs or names, a mapping for pairs ``name=value``."""
 
 
@@ -32,7 +32,7 @@ _TLS_SWITCHES: Final = ("client-cert-auth", "auto-tls")
 _TLS_FILES: Final = ("cert-file", "key-file", "trusted-ca-file")
 
 
-def hidden_flags(flags: T) -> T:
+def hidden_flags[T](flags: T) -> T:
     """Return flags whose ``repr`` shows no secret. The caller assigns them to the same variable."""
     if not isinstance(flags, Mapping):
         return flags if flags is None else cast("T", hidden(repr(flags)))  # ``merge_flags`` refuses it

@@ -5,7 +5,7 @@ import random
 import time
 from collections.abc import Callable, Iterable
 from functools import cached_property
-from typing import Any, Final, NoReturn, Self, TypeAlias
+from typing import Any, Final, NoReturn, Self
 
 from google.protobuf.message import Message
 
@@ -28,7 +28,7 @@ from kvorum.etcd3.options import (
 from kvorum.etcd3.transport import Channel, Metadata
 from kvorum.etcd3.watch import Watcher
 
-File: TypeAlias = str | os.PathLike[str]
+type File = str | os.PathLike[str]
 
 _CLASSES: Final[dict[str, type[exceptions.Etcd3Exception]]] = {
     "UNAVAILABLE": ConnectionFailedError,

@@ -2,7 +2,7 @@
 
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, Literal, Protocol, TypeAlias, Unpack, overload
+from typing import Any, Final, Literal, Protocol, Unpack, overload
 
 from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.errors import CANCELLED
@@ -29,7 +29,7 @@ __all__ = [
     "Status", "Transactions", "client",
 ]  # fmt: skip
 
-Cancel: TypeAlias = Callable[[], None]
+type Cancel = Callable[[], None]
 _handle_errors: Final = handle_errors  # programs import it, although it is private
 _ALARMS: Final = {"none": pb.NONE, "no space": pb.NOSPACE}
 

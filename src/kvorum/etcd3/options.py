@@ -4,7 +4,7 @@ import re
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv4Address, IPv6Address
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar, final
+from typing import Any, Final, NamedTuple, TypeVar, final
 
 from kvorum.client import limits
 from kvorum.client.address import Address, parse_address, refuse_ignored_parts, refuse_secrets
@@ -13,9 +13,9 @@ from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.hidden import hidden, hidden_urls
 
 T = TypeVar("T")
-GrpcOptions: TypeAlias = Iterable[tuple[str, Any]] | Mapping[str, Any]
-Host: TypeAlias = str | IPv4Address | IPv6Address
-Hosts: TypeAlias = Host | Sequence[Host] | None
+type GrpcOptions = Iterable[tuple[str, Any]] | Mapping[str, Any]
+type Host = str | IPv4Address | IPv6Address
+type Hosts = Host | Sequence[Host] | None
 
 _ONLY_CONNECT_SECONDS: Final = 20.0
 """How long the only member may take to accept a connection, as in grpcio. The call fails after that."""
@@ -47,7 +47,7 @@ class ChannelOptions(NamedTuple):
     send_bytes: int
 
 
-def hidden_pem(name: T) -> T:
+def hidden_pem[T](name: T) -> T:
     """Hide the contents of a PEM file that stand in place of its name."""
     return hidden(name) if PEM.search(str(name)) else name
 

@@ -1,7 +1,7 @@
 """The comparisons and operations of a transaction. Programs reach them through ``client.transactions``."""
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar
 
 from kvorum.client.transport.hidden import safe_repr
 from kvorum.etcd3.record import Record
@@ -19,7 +19,7 @@ _SIGNS: Final = {
 }
 
 
-class BaseCompare(Generic[T]):
+class BaseCompare[T]:
     """A field of a key, or of each key in a range, to compare with ``==``, ``!=``, ``<`` or ``>``."""
 
     def __init__(self, key: Text, range_end: Text | None = None) -> None:
@@ -149,4 +149,4 @@ class Txn(Record):
         self.failure = failure
 
 
-Operation: TypeAlias = Put | Get | Delete | Txn
+type Operation = Put | Get | Delete | Txn

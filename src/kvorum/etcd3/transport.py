@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Generic, Self, TypeAlias, TypeVar, final
+from typing import Any, Final, Self, TypeVar, final
 
 import hpack
 from google.protobuf.empty_pb2 import Empty
@@ -30,7 +30,7 @@ from kvorum.runtime import timeouts
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Message)
-Metadata: TypeAlias = Sequence[tuple[str, str]]
+type Metadata = Sequence[tuple[str, str]]
 
 _READS: Final = frozenset((
     "Range", "LeaseTimeToLive", "LeaseLeases", "MemberList", "Status", "Hash", "HashKV", "Authenticate",
@@ -222,7 +222,7 @@ def _unwrap(deserialize: Callable[[bytes], Any] | None, response: Message) -> An
     return (deserialize or bytes)(response.SerializeToString())
 
 
-async def _with_fields(fields: bytes, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def _with_fields[T](fields: bytes, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
     MORE_FIELDS.set(fields)
     return await call()
 
@@ -276,7 +276,7 @@ async def _first_response(
 
 
 @final
-class Unary(Generic[R]):
+class Unary[R: Message]:
     """A method with one request and one response."""
 
     def __init__(self, channel: Channel, path: str, response: type[R]) -> None:
@@ -310,7 +310,7 @@ class Unary(Generic[R]):
 
 
 @final
-class Streaming(Generic[T]):
+class Streaming[T]:
     """A method with a stream of responses, and one request or a stream of them."""
 
     def __init__(
@@ -350,7 +350,7 @@ class Streaming(Generic[T]):
 
 
 @final
-class Responses(Generic[T]):
+class Responses[T]:
     """The responses of a stream, as an iterator that raises RpcError."""
 
     def __init__(self, channel: Channel, deserialize: Callable[[bytes], T], timeout: float | None) -> None:

@@ -1,7 +1,7 @@
 """Conversions of keys, values and leases."""
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Protocol, SupportsInt, TypeAlias
+from typing import TYPE_CHECKING, Protocol, SupportsInt
 
 if TYPE_CHECKING:
     from kvorum.etcd3.events import Event
@@ -15,8 +15,8 @@ class _HasId(Protocol):
     def id(self) -> int: ...
 
 
-Text: TypeAlias = str | bytes
-AnyLease: TypeAlias = _HasId | SupportsInt | str | None
+type Text = str | bytes
+type AnyLease = _HasId | SupportsInt | str | None
 
 
 def to_bytes(maybe_bytestring: Text) -> bytes:

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from math import inf
 from operator import itemgetter
-from typing import Any, Final, Protocol, TypeAlias, cast, final
+from typing import Any, Final, Protocol, cast, final
 
 from kvorum.base import limits
 from kvorum.telemetry.closed_connections import count_closed
@@ -98,7 +98,7 @@ def _leaked_first(used: list[UsedConnection]) -> list[UsedConnection]:
     return sorted(used, key=ranks.__getitem__)[::-1]
 
 
-_Quiet: TypeAlias = list[tuple[float, QuietConnection]]
+type _Quiet = list[tuple[float, QuietConnection]]
 
 
 def _by_age(connections: Iterable[QuietConnection]) -> _Quiet:

@@ -156,7 +156,7 @@ def _close(attempt: asyncio.Task[socket.socket]) -> None:
         attempt.result().close()
 
 
-async def look_up(function: Callable[..., T], *arguments: object) -> T:
+async def look_up[T](function: Callable[..., T], *arguments: object) -> T:
     """Call a function that may wait for a name server. Raises what it raises, or OSError."""
     loop = asyncio.get_running_loop()
     key = (loop, function, arguments)
@@ -177,7 +177,7 @@ async def look_up(function: Callable[..., T], *arguments: object) -> T:
     return cast("T", result)
 
 
-def _work(
+def _work[T](
     key: tuple[object, ...],
     lookup: asyncio.Future[Any],
     function: Callable[..., T],

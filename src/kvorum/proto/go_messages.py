@@ -23,7 +23,7 @@ _MAX_DEPTH: Final = 8
 """Only transactions are nested more deeply. Their parser takes one level at a time."""
 
 
-def parse_from_go(kind: type[M], data: bytes) -> M:
+def parse_from_go[M: Message](kind: type[M], data: bytes) -> M:
     """Parse a message, whatever its unknown fields contain. Raises DecodeError."""
     try:
         return kind.FromString(data)

@@ -11,7 +11,7 @@ Wire format: https://protobuf.dev/programming-guides/encoding/
 
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeVar
 
 from google.protobuf.message import DecodeError as ProtobufDecodeError
 from google.protobuf.message import Message as ProtobufMessage
@@ -37,7 +37,7 @@ from kvorum.raft.types import (
 )
 from kvorum.runtime.out_of_memory import raise_if_out_of_memory
 
-Bytes: TypeAlias = bytes | bytearray | memoryview
+type Bytes = bytes | bytearray | memoryview
 
 _TYPE_HEADS: Final = [b"\x08\x00\x10", b"\x08\x01\x10", b"\x08\x02\x10"]
 _EMPTY_SNAPSHOT: Final = b"\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00"
@@ -401,7 +401,7 @@ def _read_field(data: bytes, at: int) -> tuple[int, int, int, int]:
 _M = TypeVar("_M", bound=ProtobufMessage)
 
 
-def _parse(message: _M, data: Bytes, what: str) -> _M:
+def _parse[_M: ProtobufMessage](message: _M, data: Bytes, what: str) -> _M:
     try:
         message.ParseFromString(bytes(data))
     except ProtobufDecodeError as error:

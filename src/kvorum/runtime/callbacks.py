@@ -18,7 +18,9 @@ Arguments = TypeVarTuple("Arguments")
 T = TypeVar("T")
 
 
-def call_back(log: Logger, callback: Callable[[*Arguments], object], *arguments: *Arguments) -> bool:
+def call_back[*Arguments](
+    log: Logger, callback: Callable[[*Arguments], object], *arguments: *Arguments
+) -> bool:
     """Call a request's callback. Return False if it raised an exception, which is logged."""
     try:
         callback(*arguments)
@@ -33,7 +35,7 @@ def log_callback_failure(log: Logger, error: Exception) -> None:
     log.error("a request failed in a callback; the member continues", error=error)
 
 
-def settle(future: asyncio.Future[T], result: T) -> None:
+def settle[T](future: asyncio.Future[T], result: T) -> None:
     """Set a future's result, unless the waiting call has been cancelled."""
     if not future.done():
         future.set_result(result)

@@ -22,12 +22,12 @@ three turns, or 2 ms, after using up their share.
 
 from collections.abc import Callable
 from math import inf
-from typing import Final, NamedTuple, TypeAlias, final
+from typing import Final, NamedTuple, final
 
 from kvorum.base.round_robin import RoundRobin
 from kvorum.runtime.timers import Timers
 
-Step: TypeAlias = Callable[[], bool | None]
+type Step = Callable[[], bool | None]
 """Does one step. Returns True if more are left."""
 
 

@@ -88,7 +88,7 @@ async def checkpoint(lane: Lane, owner: object = None) -> None:
             del waiting  # a cycle: an error's traceback refers to this frame
 
 
-async def paced(lane: Lane, owner: object, work: Coroutine[Any, Any, T]) -> T:
+async def paced[T](lane: Lane, owner: object, work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine with a checkpoint at its start, and after each of its waits.
 
     A thousand tasks may wait for the same event, such as the leader's confirmation of their reads. Without

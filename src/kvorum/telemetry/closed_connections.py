@@ -8,7 +8,7 @@ import errno
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Final, Literal, TypeAlias, final, get_args
+from typing import Final, Literal, final, get_args
 
 from kvorum.telemetry.work_kinds import REFUSAL_KINDS
 
@@ -23,7 +23,7 @@ _PAUSE_SECONDS: Final = 60.0
 _SERIES_PER_REASON: Final = 256
 _TEXT_CHARACTERS: Final = 256
 
-Limit: TypeAlias = Literal[
+type Limit = Literal[
     "open_files", "memory", "tcp_timeout", "tls_handshake_time", "tls_handshake_size", "tls_handshakes",
     "keepalive", "pings", "control_frames", "header_size", "body_size", "unread_input", "half_closed",
     "http_timeout",

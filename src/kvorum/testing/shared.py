@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, Generic, Self, TypeAlias, TypeVar, final
+from typing import Final, Self, TypeVar, final
 
 from kvorum.base.golang import parse_bool
 from kvorum.client import AsyncClient, Client, EtcdError
@@ -12,7 +12,7 @@ from kvorum.embed.flags import FlagValue, hidden_flags, merge_flags
 from kvorum.proto import rpc_pb2 as pb
 
 S = TypeVar("S", Member, Cluster)
-Flags: TypeAlias = Mapping[str, FlagValue]
+type Flags = Mapping[str, FlagValue]
 
 _TEST_FLAGS: Final[Flags] = {"bcrypt-cost": 4, "enable-v2": False}
 """Passwords need no protection in tests. With the v2 API, each test needs a new member."""
@@ -21,7 +21,7 @@ _DELETE_ALL: Final = pb.DeleteRangeRequest(key=b"\0", range_end=b"\0")
 
 
 @final
-class Shared(Generic[S]):
+class Shared[S: (Member, Cluster)]:
     """Starts a member or a cluster when a test needs it, and another one if the last cannot be emptied."""
 
     def __init__(self, make: Callable[[Flags], S]) -> None:

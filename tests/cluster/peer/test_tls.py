@@ -3,7 +3,6 @@
 import ssl
 import time
 from pathlib import Path
-from typing import TypeAlias
 
 import pytest
 
@@ -20,8 +19,8 @@ pytestmark = pytest.mark.long
 
 __all__ = ["run"]
 
-Contexts: TypeAlias = tuple[ssl.SSLContext, ssl.SSLContext]
-Files: TypeAlias = tuple[Path, Path, Path]
+type Contexts = tuple[ssl.SSLContext, ssl.SSLContext]
+type Files = tuple[Path, Path, Path]
 
 
 @pytest.fixture(scope="module")

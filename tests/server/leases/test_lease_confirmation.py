@@ -42,7 +42,7 @@ async def replace_lease(member: SimulatedMember) -> None:
     assert (await propose(member, LEASE_GRANT, LeaseGrantRequest(ID=NEW, TTL=TTL))).error is None
 
 
-async def ask(member: SimulatedMember, requests: LeaseRequests[T]) -> list[T]:
+async def ask[T](member: SimulatedMember, requests: LeaseRequests[T]) -> list[T]:
     """Ask about both leases within a member's process. Raises TimeoutError."""
     answer: asyncio.Future[list[T]] = asyncio.get_running_loop().create_future()
 

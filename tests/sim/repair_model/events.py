@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial
 from itertools import combinations
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from kvorum.cluster import conf_changes
 from kvorum.member.integrity.states import DataState
@@ -17,7 +17,7 @@ from tests.sim.repair_model.world import ManualStep, ModelDisk, ModelHost, Model
 MISTAKES: Final = ("address:", "drill:", "mount:", "reuse:", "test cluster:")
 """The kinds of event that ``--no-mistakes`` leaves out."""
 
-_Effect: TypeAlias = Callable[[ModelWorld, ModelHost], ModelWorld]
+type _Effect = Callable[[ModelWorld, ModelHost], ModelWorld]
 
 
 @cache

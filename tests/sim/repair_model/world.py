@@ -1,13 +1,13 @@
 """The state of the model: the hosts, and the writes that clients rely on."""
 
 from collections.abc import Callable
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple
 
 from kvorum.member.integrity.states import WITH_RAFT, DataState
 from kvorum.member.integrity.status import FileState, Promise
 from tests.sim.repair_model.logs import NO_LOG, ModelLog
 
-Writes: TypeAlias = frozenset[tuple[int, ...]]
+type Writes = frozenset[tuple[int, ...]]
 
 
 class BrokenRuleError(Exception):
@@ -226,5 +226,5 @@ class ModelWorld(NamedTuple):
         return ModelWorld(tuple(hosts), self.to_do, self.acknowledged, delayed)
 
 
-Move: TypeAlias = tuple[str, Callable[[], ModelWorld]]
+type Move = tuple[str, Callable[[], ModelWorld]]
 """A transition: its line in a trace, and a function that returns the next state."""

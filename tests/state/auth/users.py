@@ -4,7 +4,7 @@ import base64
 import http.client
 import json as jsons
 import urllib.parse
-from typing import Any, Final, Literal, TypeAlias, TypeVar, final
+from typing import Any, Final, Literal, TypeVar, final
 
 from google.protobuf.message import Message
 
@@ -13,7 +13,7 @@ from kvorum.proto.auth_pb2 import Permission, UserAddOptions
 from tests.support.client import Client
 
 R = TypeVar("R", bound=Message)
-Kind: TypeAlias = Literal["READ", "WRITE", "READWRITE"]
+type Kind = Literal["READ", "WRITE", "READWRITE"]
 
 
 @final

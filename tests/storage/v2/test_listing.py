@@ -5,7 +5,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import pairwise
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from unittest import mock
 
 import pytest
@@ -139,7 +139,7 @@ def test_a_few_large_values_are_listed_in_steps() -> None:
 
 # --- random changes between the steps -----------------------------------------------------------------------
 
-Change: TypeAlias = Callable[[V2Store], object]
+type Change = Callable[[V2Store], object]
 PATHS = st.lists(st.sampled_from(["a", "b", "c", "_h"]), min_size=1, max_size=3).map(
     lambda names: "/1/" + "/".join(names)
 )

@@ -57,7 +57,7 @@ def replaced(answer: Any) -> Any:
     return json.loads(json.dumps(answer).replace("\\udcff", "\\ufffd"))
 
 
-def outcome_of(call: Callable[[], T]) -> tuple[T | None, Exception | None]:
+def outcome_of[T](call: Callable[[], T]) -> tuple[T | None, Exception | None]:
     try:
         return call(), None
     except (V2Error, RefusedError) as error:

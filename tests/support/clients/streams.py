@@ -2,7 +2,7 @@
 
 import queue
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, Generic, TypeVar, cast, final
+from typing import Any, Final, TypeVar, cast, final
 
 import grpc
 from google.protobuf.message import Message
@@ -16,7 +16,7 @@ R = TypeVar("R", bound=Message)
 STREAM_SECONDS: Final = 60.0
 
 
-class Bidi(Generic[R]):
+class Bidi[R: Message]:
     """One bidirectional call. Responses are read only on request, except for grpcio's own read-ahead."""
 
     def __init__(

@@ -3,7 +3,7 @@
 import random
 import socket
 from collections.abc import Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 import hpack
 import pytest
@@ -18,7 +18,7 @@ _WINDOW_UPDATE: Final = 8
 _SETTINGS: Final = 4
 _END_HEADERS: Final = 4
 
-Pair: TypeAlias = tuple[Streams, socket.socket]
+type Pair = tuple[Streams, socket.socket]
 
 
 @pytest.fixture

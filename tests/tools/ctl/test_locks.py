@@ -8,7 +8,6 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TypeAlias
 
 import pytest
 
@@ -23,8 +22,8 @@ from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.long
 
-Command: TypeAlias = subprocess.Popen[bytes]
-Start: TypeAlias = Callable[..., Command]
+type Command = subprocess.Popen[bytes]
+type Start = Callable[..., Command]
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ applied afterwards, it has a second line.
 
 from functools import partial
 from itertools import islice
-from typing import ClassVar, Final, TypeAlias, final
+from typing import ClassVar, Final, final
 
 from kvorum import errors
 from kvorum.api.audit import lines, subjects
@@ -39,7 +39,7 @@ _REFUSALS: Final = frozenset(
 """By text, because the errors of Lock and Election have no code."""
 _PARSED_RESPONSE_BYTES: Final = 256 * 1024
 
-_Operation: TypeAlias = tuple[str, bytes, bytes, int]
+type _Operation = tuple[str, bytes, bytes, int]
 """The arguments of ``lines.key_object``."""
 
 

@@ -4,7 +4,7 @@ Only the fields that are named here leave a request. So a value, a password or a
 """
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from google.protobuf.message import Message
 
@@ -22,7 +22,7 @@ from kvorum.proto import v3election_pb2 as election
 from kvorum.proto import v3lock_pb2 as lock
 from kvorum.proto.auth_pb2 import Permission
 
-Subject: TypeAlias = tuple[type[Message], Callable[[Any], str]]
+type Subject = tuple[type[Message], Callable[[Any], str]]
 
 
 def _name(request: Any) -> str:

@@ -10,7 +10,7 @@ leader. Source: etcd ``etcdhttp/health.go`` (3.6; texts of ``/health`` as in 3.5
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Final, Protocol, TypeAlias, final
+from typing import Final, Protocol, final
 
 from kvorum.base import limits
 from kvorum.errors import EtcdError
@@ -61,7 +61,7 @@ class HealthView(Protocol):
         """Read one key after a quorum has confirmed the commit index."""
 
 
-Check: TypeAlias = Callable[[], Awaitable[None]]
+type Check = Callable[[], Awaitable[None]]
 
 
 @final

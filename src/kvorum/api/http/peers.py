@@ -82,7 +82,7 @@ async def _each(pieces: list[Piece]) -> AsyncIterator[bytes]:
         await asyncio.sleep(0)  # a peer that reads quickly would otherwise get all pieces in one turn
 
 
-def _answer_batch(
+def _answer_batch[T](
     request: HttpRequest, requests: LeaseRequests[T], encode: Callable[[list[int], list[T | None]], bytes]
 ) -> _Response:
     """Answer a follower's batch of leases, at once if the two members are a majority."""

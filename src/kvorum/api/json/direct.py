@@ -7,7 +7,7 @@ call. Only the engine below it is different: it hands the answer to the gateway.
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import Any, Final, TypeAlias, cast, final
+from typing import Any, Final, cast, final
 from urllib.parse import unquote
 
 from kvorum.api.json.loopback import CLIENT_FACTS, TOO_LARGE, Metadata
@@ -28,7 +28,7 @@ from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
 from kvorum.net.http2.streams import ResponseTemplate, Stream
 from kvorum.runtime.piece_reader import PieceReader
 
-OnEnd: TypeAlias = Callable[[int, str, bytes | PieceReader], None]
+type OnEnd = Callable[[int, str, bytes | PieceReader], None]
 """Gets the status code, the error text and the answer: its bytes, or a reader if it is large."""
 _UNUSED_TEMPLATE: Final = ResponseTemplate(b"", b"", b"")
 

@@ -9,7 +9,7 @@ import re
 from binascii import a2b_base64
 from collections.abc import Callable
 from functools import cache
-from typing import Any, Final, TypeAlias, TypeVar, cast, final
+from typing import Any, Final, TypeVar, cast, final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
@@ -19,7 +19,7 @@ from kvorum.base.limits import MAX_REQUEST_ELEMENTS
 from kvorum.proto.descriptors import is_repeated
 
 M = TypeVar("M", bound=Message)
-_Convert: TypeAlias = Callable[[Any], Any]
+type _Convert = Callable[[Any], Any]
 
 _INTEGER: Final = re.compile(r"-?(?:0|[1-9][0-9]{0,19})").fullmatch
 _INTEGERS: Final = {
@@ -138,7 +138,7 @@ _DECODER: Final = json.JSONDecoder(
 )
 
 
-def parse(kind: type[M], value: object) -> M:
+def parse[M: Message](kind: type[M], value: object) -> M:
     """Return a message with the fields of a JSON object; None is an empty message.
 
     Raises:

@@ -8,14 +8,14 @@ no callback runs in the middle of the server's work.
 import asyncio
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, final
 
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http2 import frames
 from kvorum.net.http2.client import ClientEngine
 from kvorum.net.tls.identity import CERTIFICATE_NAME
 
-Metadata: TypeAlias = tuple[tuple[str, str], ...]
+type Metadata = tuple[tuple[str, str], ...]
 
 GATEWAY_STREAM_BYTES: Final = 1024 * 1024
 """Answers of one stream that wait for a client of the JSON gateway."""

@@ -6,7 +6,7 @@ classes.
 
 import json
 from collections.abc import Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor, MethodDescriptor
 
@@ -15,7 +15,7 @@ from kvorum.proto.descriptors import is_repeated
 
 PATH: Final = "/openapi.json"
 
-_Json: TypeAlias = dict[str, Any]
+type _Json = dict[str, Any]
 
 _ERROR: Final = "googleRpcStatus"
 _LOGIN: Final = "ApiKey"

@@ -9,7 +9,7 @@ import json
 from binascii import b2a_base64
 from collections.abc import Callable
 from functools import cache
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import DecodeError, Message
@@ -19,7 +19,7 @@ from kvorum.proto.descriptors import is_repeated, message_class
 from kvorum.proto.kv_pb2 import Event, KeyValue
 from kvorum.proto.wire import delimited, read_varint, varint
 
-_ToText: TypeAlias = Callable[[Any], str]
+type _ToText = Callable[[Any], str]
 
 STEP_BYTES: Final = 32 * 1024
 """Bytes of a message that are written at once, in about a millisecond."""

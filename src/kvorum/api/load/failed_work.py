@@ -181,7 +181,7 @@ class FailedWorkReporter:
                     yield outcomes.client_of(call), call.weight or 1
 
 
-async def _in_steps(items: Iterable[_T]) -> AsyncIterator[_T]:
+async def _in_steps[_T](items: Iterable[_T]) -> AsyncIterator[_T]:
     """Yield items with pauses for other work. All reports together take turns with the clients."""
     for number, item in enumerate(items, 1):
         yield item

@@ -11,7 +11,7 @@ import ipaddress
 import json
 import math
 import re
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kvorum.base.golang import quote
 from kvorum.config.settings import ConfigError
@@ -24,7 +24,7 @@ KINDS: Final = (USER, CERTIFICATE, ADDRESS)
 EACH: Final = "*"
 """The name for each client that no other line of the kind names."""
 
-Network: TypeAlias = ipaddress.IPv4Network | ipaddress.IPv6Network
+type Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 _LINE_END: Final = re.compile(r"\r\n|\r|\n")
 _INVISIBLE: Final = dict.fromkeys((0xFEFF, 0x200B, 0x1A))
@@ -46,7 +46,7 @@ class Limit(NamedTuple):
     size: float = math.inf
 
 
-Rules: TypeAlias = dict[tuple[str, str | Network], Limit]
+type Rules = dict[tuple[str, str | Network], Limit]
 """By kind and name. The name of an address is a network, or ``EACH``."""
 
 

@@ -1,12 +1,12 @@
 """Counts by client, method and prefix, in fixed memory. A full table loses detail, but no counts."""
 
 from collections import defaultdict
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum.api.load.prefixes import parent_of
 from kvorum.base.limits import LOAD_ROWS
 
-RowKey: TypeAlias = tuple[str, str, str, str, bool, bytes]
+type RowKey = tuple[str, str, str, str, bool, bytes]
 """User, certificate, host, method, whether a console has made the calls, and prefix."""
 
 OTHERS: Final[RowKey] = ("", "", "", "", False, b"")

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeAlias, TypeVar, final
+from typing import Final, TypeVar, final
 
 from kvorum.api.v2.credentials import OPERATION_ERRORS, Credentials, V2Access
 from kvorum.api.v2.go_json import first_value
@@ -39,7 +39,7 @@ _STEP_TEXTS: Final = 100
 """The JSON that is written in one step, in about a millisecond."""
 
 T = TypeVar("T")
-Operation: TypeAlias = Callable[[HttpRequest, str], Awaitable[HttpResponse]]
+type Operation = Callable[[HttpRequest, str], Awaitable[HttpResponse]]
 
 
 @final
@@ -197,7 +197,7 @@ class AuthHandlers:
         return self._responses.json("")
 
 
-def _existing(find: Callable[[str], T], names: Iterable[str]) -> Iterator[T]:
+def _existing[T](find: Callable[[str], T], names: Iterable[str]) -> Iterator[T]:
     """Yield the users or roles with these names, except those that are deleted or cannot be parsed."""
     for name in names:
         with suppress(MessageError, ValueError):

@@ -9,7 +9,7 @@ authentication is off, that costs one lookup in the tree. Source: etcd 3.4.23 ``
 import json
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from functools import lru_cache
-from typing import Any, Final, Protocol, TypeAlias, TypeVar, final
+from typing import Any, Final, Protocol, TypeVar, final
 
 from kvorum.api.gate import COMMON_NAME
 from kvorum.api.http.v3_users import V3Users, basic_auth
@@ -44,7 +44,7 @@ _NEEDS_V3_ROOT: Final = (
 )
 
 T = TypeVar("T")
-UpToDate: TypeAlias = Callable[[], Awaitable[None]]
+type UpToDate = Callable[[], Awaitable[None]]
 """Returns once this member has applied all committed entries. Raises EtcdError."""
 
 
@@ -331,7 +331,7 @@ class Credentials:
                 raise
 
 
-async def _until_no_conflict(update: Callable[[], Awaitable[T]], confirm: Confirm) -> T:
+async def _until_no_conflict[T](update: Callable[[], Awaitable[T]], confirm: Confirm) -> T:
     """Repeat an update while other requests change its record first. A revocation must not be undone."""
     for _ in range(_UPDATE_ATTEMPTS):
         try:

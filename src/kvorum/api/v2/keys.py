@@ -6,7 +6,7 @@ etcd 3.4.23 ``v2http/client.go`` (keysHandler), ``v2_server.go``.
 """
 
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, final
 
 from kvorum.api.v2.credentials import UpToDate, V2Access
 from kvorum.api.v2.key_request import PREFIX, parse_key_request
@@ -19,7 +19,7 @@ from kvorum.storage.v2.errors import UNAUTHORIZED, V2Error
 from kvorum.storage.v2.request import V2Request
 
 METHODS: Final = ("HEAD", "GET", "PUT", "POST", "DELETE")
-IsAllowed: TypeAlias = Callable[[], bool]
+type IsAllowed = Callable[[], bool]
 """Returns whether the user of a request has permission now."""
 
 _REFUSED: Final = V2Error(UNAUTHORIZED, "Insufficient credentials")

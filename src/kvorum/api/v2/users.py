@@ -7,7 +7,7 @@ checks whether an update changes anything. Source: etcd 3.4.23 ``v2auth/auth.go`
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum.api.v2.go_json import field_of, strings_of, text_of
 from kvorum.api.v2.responses import MessageError
@@ -18,7 +18,7 @@ ROOT: Final = "root"
 GUEST: Final = "guest"
 """The role of requests without a password."""
 
-Names: TypeAlias = tuple[str, ...] | None
+type Names = tuple[str, ...] | None
 
 
 def auth_error(status: int, text: str) -> MessageError:

@@ -285,7 +285,9 @@ class AuthService:
         return self.responder.header(result.revision or self.reader.revision) + result.body
 
 
-def _take_password(request: _WithPassword) -> tuple[_WithPassword, str]:
+def _take_password[_WithPassword: (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)](
+    request: _WithPassword,
+) -> tuple[_WithPassword, str]:
     """Return a request without its password, and the password.
 
     Raises:

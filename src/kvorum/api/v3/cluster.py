@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias, final
+from typing import Any, NamedTuple, final
 
 from google.protobuf.message import Message
 
@@ -34,8 +34,8 @@ from kvorum.proto.rpc_pb2 import (
 )
 from kvorum.server.reads.reader import Reader
 
-Change: TypeAlias = Callable[[Any, "_Caller"], Awaitable[Message]]
-CheckChange: TypeAlias = Callable[[UnaryCall], Awaitable[None]]
+type Change = Callable[[Any, "_Caller"], Awaitable[Message]]
+type CheckChange = Callable[[UnaryCall], Awaitable[None]]
 """Raises EtcdError if the client may not change members."""
 
 

@@ -200,7 +200,7 @@ async def only_request(call: StreamCall) -> bytes:
     return body
 
 
-def parse_streamed(kind: type[M], body: bytes) -> M:
+def parse_streamed[M: Message](kind: type[M], body: bytes) -> M:
     """Parse a request like ``parse``, but with the error that grpc-go has for streaming methods."""
     try:
         return parse(kind, body)
@@ -213,7 +213,7 @@ def parse_streamed(kind: type[M], body: bytes) -> M:
     )
 
 
-def parse(
+def parse[M: Message](
     kind: type[M],
     body: bytes,
     max_elements: int = limits.MAX_REQUEST_ELEMENTS,

@@ -207,7 +207,7 @@ def _batches(
             reached = each.end
 
 
-def read_ahead(read: Callable[[str], T], names: Sequence[str]) -> Generator[Future[T]]:
+def read_ahead[T](read: Callable[[str], T], names: Sequence[str]) -> Generator[Future[T]]:
     """Yield the results of reading files in order, while threads read the next ones.
 
     The threads are daemons, so that one that waits for the store does not delay the end of the program.

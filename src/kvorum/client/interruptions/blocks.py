@@ -152,7 +152,7 @@ def _begun_by(frame: FrameType | None, context: object) -> _Block | None:
     return block if block is not None and block.context is context and block.statement() else None
 
 
-def guarded(cls: type[C]) -> type[C]:
+def guarded[C](cls: type[C]) -> type[C]:
     """Guard the ``with`` blocks of a ``Blocking`` class, whose methods get the block as their context."""
     kind: Any = cls
     enter, leave = kind.__enter__, kind.__exit__
@@ -171,7 +171,7 @@ def guarded(cls: type[C]) -> type[C]:
     return cls
 
 
-def guarded_async(cls: type[C]) -> type[C]:
+def guarded_async[C](cls: type[C]) -> type[C]:
     """Guard the ``async with`` blocks of a class."""
     kind: Any = cls
     enter, leave = kind.__aenter__, kind.__aexit__

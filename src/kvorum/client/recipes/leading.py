@@ -220,7 +220,7 @@ class Run:
 # -- with asyncio ------------------------------------------------------------------------------------------
 
 
-async def run_task(election: AsyncElection, function: Callable[[], Awaitable[T]], value: Text) -> T | None:
+async def run_task[T](election: AsyncElection, function: Callable[[], Awaitable[T]], value: Text) -> T | None:
     """Do the work of ``AsyncElection.run_as_leader``."""
     _check_arguments(function, (), "an async function without arguments")
     async with Run(election, value) as run:
@@ -318,7 +318,7 @@ class _LeadingTask:
                 error = raised
 
 
-async def _awaited(work: Awaitable[T]) -> T:
+async def _awaited[T](work: Awaitable[T]) -> T:
     return await work
 
 
@@ -431,7 +431,7 @@ class BlockingLeading:
             self._portal.finish(self._inner._stop(threading.current_thread()))
 
 
-def _call(function: Callable[[Leadership], T], leadership: Leadership) -> T:
+def _call[T](function: Callable[[Leadership], T], leadership: Leadership) -> T:
     result = function(leadership)
     if inspect.iscoroutine(result):
         result.close()

@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Generic, TypeVar, final
+from typing import TYPE_CHECKING, Final, TypeVar, final
 
 from kvorum.client import limits
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
@@ -35,7 +35,7 @@ _CONFIRMED_SECONDS: Final = 0.1
 
 
 @final
-class Entry(Generic[T]):
+class Entry[T]:
     """A value, which is decoded when it is first read. So a malformed one disturbs only its own readers."""
 
     __slots__ = ("_decode", "_decoded", "_raw", "revision")
@@ -64,7 +64,7 @@ class Entry(Generic[T]):
 
 
 @final
-class Mirror(Generic[T]):
+class Mirror[T]:
     """The entries under a prefix at ``revision``, by their names without the prefix.
 
     Only the event loop's thread changes the entries, and each revision within one turn of the loop.

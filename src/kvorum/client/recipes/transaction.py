@@ -280,7 +280,7 @@ async def pause_after_conflict(attempt: int) -> None:
     await asyncio.sleep(random.uniform(0, longest))
 
 
-async def transact(
+async def transact[T](
     client: AsyncClient,
     function: Callable[[AsyncTransaction], Awaitable[T]],
     when: Sequence[Comparison],
@@ -305,7 +305,7 @@ async def transact(
     return result
 
 
-def transact_blocking(
+def transact_blocking[T](
     client: AsyncClient,
     function: Callable[[AsyncTransaction], T],
     when: Sequence[Comparison],
@@ -323,7 +323,7 @@ def transact_blocking(
     return result
 
 
-def _complete(result: T) -> T:
+def _complete[T](result: T) -> T:
     """Return the result of a function. Raises TypeError if it is code that would run after the commit."""
     if inspect.iscoroutine(result):
         result.close()

@@ -11,7 +11,7 @@ import weakref
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import ContextVar
-from typing import Any, Final, Generic, NoReturn, Self, TypeAlias, TypeVar, final
+from typing import Any, Final, NoReturn, Self, TypeVar, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, cleanup_errors
@@ -20,14 +20,14 @@ from kvorum.client.threads import forks, green, uwsgi
 from kvorum.errors import CANCELLED
 
 T = TypeVar("T")
-Undo: TypeAlias = Callable[[T], Coroutine[Any, Any, Any] | None]
+type Undo[T] = Callable[[T], Coroutine[Any, Any, Any] | None]
 """Takes a result back that an interrupted call could not return. It runs in the loop's thread."""
 TAKING_THREAD: Final[ContextVar[threading.Thread | None]] = ContextVar("taking_thread", default=None)
 """The thread for which a task takes a lock."""
 
 
 @final
-class _Outcome(Generic[T]):
+class _Outcome[T]:
     """A coroutine in the loop's thread, for the thread that waits for its result.
 
     Only the loop's thread refers to the task. Freeing a task runs a callback, and Python ignores a
@@ -484,7 +484,7 @@ def _run(loop: asyncio.AbstractEventLoop) -> None:
 A = TypeVar("A")
 
 
-class Blocking(Generic[A]):
+class Blocking[A]:
     """The base of the blocking classes: an object for asyncio, and the portal to its event loop."""
 
     _portal: Portal

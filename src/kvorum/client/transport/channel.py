@@ -23,7 +23,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.address import Address, parse_address
@@ -65,7 +65,7 @@ no log. The call is repeated at the same member: a follower would forward it, an
 _EXCEEDED: Final = End(DEADLINE_EXCEEDED, "context deadline exceeded")
 """The end of a call at the client's own deadline."""
 
-Router: TypeAlias = Callable[[MemberConnection], Awaitable[MemberConnection]]
+type Router = Callable[[MemberConnection], Awaitable[MemberConnection]]
 """Returns the connection for a call: the one that the pool has chosen, or a further one to its member."""
 
 

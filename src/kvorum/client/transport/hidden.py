@@ -44,19 +44,19 @@ class HiddenBytes(bytes):
         return hidden(super().__getitem__(index))
 
 
-def hidden(secret: T) -> T:
+def hidden[T](secret: T) -> T:
     """Return a password or token in its hidden form, and an empty one or None as it is."""
     if isinstance(secret, str) and secret:
         return cast("T", HiddenText(str.__str__(secret)))  # ``str`` would return the name of an Enum's member
     return cast("T", HiddenBytes(secret)) if isinstance(secret, bytes) and secret else secret
 
 
-def hidden_user(user: T) -> T:
+def hidden_user[T](user: T) -> T:
     """Hide the name of a user if it may be etcdctl's ``name:password``."""
     return hidden(user) if isinstance(user, str | bytes) and ":" in repr(user) else user
 
 
-def hidden_urls(urls: T) -> T:
+def hidden_urls[T](urls: T) -> T:
     """Hide a URL, or each URL of a collection, if it may have a password before its host or in its query."""
     if isinstance(urls, list | tuple | set | frozenset):
         return cast("T", [hidden_urls(url) for url in urls])

@@ -507,7 +507,7 @@ def _remaining(timeout_seconds: float | None, started: float) -> float | None:
     return None if timeout_seconds is None else max(0.0, timeout_seconds - (_now() - started))
 
 
-def decode(response: type[R], data: bytes | memoryview) -> R:
+def decode[R: Message](response: type[R], data: bytes | memoryview) -> R:
     """Parse an answer.
 
     Raises:

@@ -10,7 +10,7 @@ Source of behaviour: etcd ``rafthttp/stream.go`` (streamWriter).
 import asyncio
 from collections.abc import Callable
 from time import perf_counter
-from typing import Final, TypeAlias, cast, final
+from typing import Final, cast, final
 
 from kvorum.base import limits
 from kvorum.cluster.peer.append_stats import FollowerStats
@@ -28,7 +28,7 @@ PEER_STREAM_QUEUE: Final = 4096
 _HEXADECIMAL: Final = [b"%x" % size for size in range(128)]
 """The sizes of short chunks. Compiled code formats only ``%b`` quickly."""
 
-MakeEncoder: TypeAlias = Callable[[], Encoder]
+type MakeEncoder = Callable[[], Encoder]
 
 
 @final

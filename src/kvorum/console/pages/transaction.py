@@ -7,7 +7,7 @@ import operator
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, Literal, TypeAlias, final
+from typing import Any, Final, Literal, final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.client import Delete, DeleteResult, EtcdError, Get, KeyValues, Operation, Put, prefix
@@ -18,7 +18,7 @@ from kvorum.console.calls import Answer, CallArguments, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.pages.keys.tree import previewed
 
-_Target: TypeAlias = Literal["value", "version", "create_revision", "mod_revision", "lease"]
+type _Target = Literal["value", "version", "create_revision", "mod_revision", "lease"]
 _TARGETS: Final[tuple[_Target, ...]] = ("value", "version", "create_revision", "mod_revision", "lease")
 _RELATIONS: Final[dict[str, Callable[[Any, Any], Comparison]]] = {
     "=": operator.eq,

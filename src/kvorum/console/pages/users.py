@@ -69,7 +69,9 @@ async def _visible_names(call: PageCall) -> tuple[Sequence[bytes], Sequence[byte
     return users, [_ROOT, *(role for role in roles if role != _ROOT)], True
 
 
-def _part(call: PageCall, kind: str, items: Sequence[_Item], size: int) -> tuple[list[_Item], Answer]:
+def _part[_Item: (bytes, KeyRange)](
+    call: PageCall, kind: str, items: Sequence[_Item], size: int
+) -> tuple[list[_Item], Answer]:
     """Return the items that a call chooses, and their position among all that pass its filter."""
     wanted = call.data(f"{kind}_filter", b"")
     passing = [item for item in items if wanted in _bytes_of(item)[0]]

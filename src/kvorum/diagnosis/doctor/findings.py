@@ -3,7 +3,7 @@
 import re
 import time
 from collections.abc import Iterable, Sequence
-from typing import Any, Final, Literal, NamedTuple, TypeAlias, final
+from typing import Any, Final, Literal, NamedTuple, final
 
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.observe import AtAddress, Sign
@@ -11,7 +11,7 @@ from kvorum.diagnosis.members import is_among
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import CurrentProblem
 
-Level: TypeAlias = Literal["action", "warning"]
+type Level = Literal["action", "warning"]
 ONLY_ROOT: Final = "only root may see the cause, which is also in the member's log"
 
 

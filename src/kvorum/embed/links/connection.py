@@ -11,7 +11,7 @@ import socket
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, final
 
 from kvorum.embed.links.responses import ResponseFinder
 
@@ -19,10 +19,10 @@ _BUFFER_BYTES: Final = 256 * 1024
 """When this much waits for one end, the relay stops reading from the other."""
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 
-Address: TypeAlias = tuple[socket.AddressFamily, Any]
-Resolver: TypeAlias = Callable[[], list[Address]]
+type Address = tuple[socket.AddressFamily, Any]
+type Resolver = Callable[[], list[Address]]
 """Returns the present addresses of a member, in the order in which to try them."""
-Observer: TypeAlias = Callable[["Connection", bytes, bool], None]
+type Observer = Callable[["Connection", bytes, bool], None]
 """Sees bytes before they pass, and whether the client has sent them. It may set a fault on the connection."""
 
 

@@ -24,7 +24,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.types import ENTRY_CONF_CHANGE, ConfChange, Entry
@@ -46,7 +46,7 @@ class LogMark(NamedTuple):
     digest: int = UNKNOWN
 
 
-Marks: TypeAlias = tuple[LogMark, ...]
+type Marks = tuple[LogMark, ...]
 
 
 class LogHistory(NamedTuple):

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Final, NamedTuple, TypeAlias, final
+from typing import Final, NamedTuple, final
 
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity import status
@@ -283,7 +283,7 @@ class StayOut:
     why: Explanation
 
 
-Action: TypeAlias = (
+type Action = (
     ReadFiles | ReadArchive | Start | Found | TakeId | Join | Promote | HandOver | RecordState | Wait
     | Restart | Exit | StayOut
 )  # fmt: skip

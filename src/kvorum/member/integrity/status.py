@@ -427,7 +427,7 @@ def _encode(message: PeerStatus | JoinRequest, **replaced: object) -> bytes:
     return json_text(sent | replaced).encode()
 
 
-def _decode(kind: type[_Message], body: bytes) -> _Message:
+def _decode[_Message: (PeerStatus, JoinRequest)](kind: type[_Message], body: bytes) -> _Message:
     found = read_response(body)
     try:
         return kind(**{name: read(found[name]) for name, read in _SENT[kind].items() if name in found})

@@ -10,7 +10,7 @@ Members of etcd have no digests, and only send the hash of their keys.
 import asyncio
 import json
 from collections.abc import Sequence
-from typing import Final, NamedTuple, TypeAlias, final
+from typing import Final, NamedTuple, final
 
 from kvorum.archive.state_hash import USERS, V2_KEYS
 from kvorum.base import limits
@@ -32,8 +32,8 @@ _REQUEST_SECONDS: Final = 24 * 3600.0
 _EMPTY_HASH: Final = 0x40A4756D
 """The hash of a store without records, which is the CRC-32C of the table's name."""
 
-_Answer: TypeAlias = Digest | PeerHash | NoHash
-_Difference: TypeAlias = tuple[tuple[str, object], ...]
+type _Answer = Digest | PeerHash | NoHash
+type _Difference = tuple[tuple[str, object], ...]
 """The parts in which a member differs from this one, each with what that member has. Equal ones agree."""
 
 

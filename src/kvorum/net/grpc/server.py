@@ -7,7 +7,7 @@ A :class:`GrpcServer` has a method table and connections. A connection is a ``Gr
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.net.grpc.call_counters import BIDI_STREAM, UNARY, RpcCounters
@@ -21,7 +21,7 @@ from kvorum.runtime.memory import MemoryBudget
 
 _SEARCH_PAUSE_SECONDS: Final = 1.0
 
-AllowsOrigin: TypeAlias = Callable[[str, str, CallConnection], bool]
+type AllowsOrigin = Callable[[str, str, CallConnection], bool]
 """Returns whether a call with this ``origin`` and ``:authority`` on a connection may be answered."""
 
 

@@ -14,7 +14,7 @@ _MAX_FIELDS: Final = 100
 """Fields of a large request. Valid requests have four at most, and a million take 70 ms to parse."""
 
 
-def parse_small(kind: type[M], body: bytes) -> M:
+def parse_small[M: Message](kind: type[M], body: bytes) -> M:
     """Parse a request of a type with few fields. Raises EtcdError."""
     if takes_long_to_parse(body, kind, _MAX_FIELDS):
         raise EtcdError(RESOURCE_EXHAUSTED, "grpc: the request has too many fields")

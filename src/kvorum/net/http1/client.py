@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from functools import lru_cache, partial
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.host_port import join_host_port
@@ -44,7 +44,7 @@ from kvorum.runtime import failpoint, timeouts
 PEER_IDLE_CONNECTIONS: Final = 4
 """Kept-alive connections to one address that wait for the next request."""
 
-Body: TypeAlias = bytes | AsyncIterator[bytes]
+type Body = bytes | AsyncIterator[bytes]
 
 SAFE_METHODS: Final = frozenset(("GET", "HEAD", "OPTIONS"))
 """Methods that change nothing at the peer (RFC 9110 section 9.2.1)."""

@@ -8,7 +8,7 @@ receiver has enough.
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeAlias, cast, final
+from typing import Any, Final, cast, final
 
 import httptools
 
@@ -24,10 +24,10 @@ PEER_SNAPSHOT_PIECE_BYTES: Final = 256 * 1024
 _PIECE_BYTES: Final = 16384
 """Bytes that are parsed at once. They can contain 300 heartbeats, which take 4 ms."""
 
-Headers: TypeAlias = Sequence[tuple[str, str]]
-Sink: TypeAlias = Callable[[bytes], None]
+type Headers = Sequence[tuple[str, str]]
+type Sink = Callable[[bytes], None]
 """Receives a piece of a body."""
-Ended: TypeAlias = Callable[[BaseException | None], None]
+type Ended = Callable[[BaseException | None], None]
 """Called once when a body is complete (None) or has failed (the error)."""
 _NO_PARSER: Final = httptools.HttpResponseParser(object())
 """Stands in before the first exchange and after the last one. A connection and its own parser are a cycle."""

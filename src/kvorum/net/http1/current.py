@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Coroutine
 from math import inf
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, final
 
 from kvorum.base import limits
 from kvorum.net.calls import NO_RESPONSE
@@ -14,7 +14,7 @@ from kvorum.runtime.memory import Pool
 from kvorum.runtime.tasks import drop_cancellation
 from kvorum.telemetry.logging import Logger
 
-Handling: TypeAlias = Coroutine[Any, Any, HttpResponse | None]
+type Handling = Coroutine[Any, Any, HttpResponse | None]
 
 
 def waits_for_events(request: HttpRequest) -> bool:

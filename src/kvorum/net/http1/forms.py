@@ -8,7 +8,7 @@ reproduced here, except for those of a malformed Content-Type. Source: Go 1.19 `
 
 import re
 from binascii import a2b_qp
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kvorum.base import limits
 from kvorum.base.golang import quote
@@ -16,8 +16,8 @@ from kvorum.base.golang import quote
 if TYPE_CHECKING:
     from kvorum.net.http1.types import HttpRequest
 
-Values: TypeAlias = dict[str, list[str]]
-Form: TypeAlias = dict[str, str]
+type Values = dict[str, list[str]]
+type Form = dict[str, str]
 """The first value of each name. The v2 API ignores further values."""
 
 FORM_TYPE: Final = "application/x-www-form-urlencoded"

@@ -6,7 +6,7 @@ A path that contains ``//``, ``.`` or ``..`` is redirected to its clean form. ``
 """
 
 from collections.abc import Callable, Coroutine, Iterable
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, final
 from urllib.parse import quote
 
 from kvorum.base.urls import normal_path
@@ -20,7 +20,7 @@ from kvorum.net.http1.types import (
     error_response,
 )
 
-Handler: TypeAlias = Callable[[HttpRequest], Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None]
+type Handler = Callable[[HttpRequest], Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None]
 
 NOT_FOUND: Final = HttpResponse(404, b"404 page not found\n", (TEXT_PLAIN, NO_SNIFF))
 

@@ -23,7 +23,7 @@ import asyncio
 import time
 from collections.abc import Callable, Iterable
 from math import inf
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.net.http1.connection import HttpConnection
@@ -38,7 +38,7 @@ from kvorum.telemetry.logging import Logger
 HTTP1_HALF_CLOSED_SECONDS: Final = 5.0
 """Longest wait for an answer after the client has closed its side. Most such clients are gone (Go: none)."""
 
-Gate: TypeAlias = Callable[[HttpRequest], HttpResponse | None]
+type Gate = Callable[[HttpRequest], HttpResponse | None]
 
 _SWEEP_SECONDS: Final = 1.0
 

@@ -8,7 +8,7 @@ import asyncio
 import json
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Any, Final, Protocol, TypeAlias, final
+from typing import Any, Final, Protocol, final
 
 from kvorum.base import limits
 from kvorum.base.urls import format_remote_address
@@ -23,8 +23,8 @@ TEXT_PLAIN: Final = ("Content-Type", "text/plain; charset=utf-8")
 APPLICATION_JSON: Final = ("Content-Type", "application/json")
 NO_SNIFF: Final = ("X-Content-Type-Options", "nosniff")
 
-Body: TypeAlias = bytes | deque[bytes] | AsyncIterator[bytes | deque[bytes]]
-ExtraInfo: TypeAlias = Callable[[str], Any]
+type Body = bytes | deque[bytes] | AsyncIterator[bytes | deque[bytes]]
+type ExtraInfo = Callable[[str], Any]
 
 
 class Exchange(Protocol):

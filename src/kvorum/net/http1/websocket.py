@@ -13,7 +13,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Coroutine
 from hashlib import sha1
 from math import inf
-from typing import Any, Final, TypeAlias, cast, final
+from typing import Any, Final, cast, final
 
 from websockets.frames import CloseCode, Frame, Opcode
 from websockets.protocol import SEND_EOF, Protocol, Side, State
@@ -31,7 +31,7 @@ from kvorum.telemetry.closed_connections import count_closed, count_lost
 WEBSOCKET_PIECE_BYTES: Final = 1024
 """Bytes of a WebSocket that are parsed between two looks at the clock: up to 170 frames in 2 ms."""
 
-Conversation: TypeAlias = Callable[["WebSocket"], Coroutine[Any, Any, None]]
+type Conversation = Callable[["WebSocket"], Coroutine[Any, Any, None]]
 
 _ACCEPT_SUFFIX: Final = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 _KEY_BYTES: Final = 16

@@ -92,7 +92,7 @@ class KvProxy:
         return answer.SerializeToString()
 
 
-def parsed(kind: type[M], message: bytes) -> M:
+def parsed[M: Message](kind: type[M], message: bytes) -> M:
     """Parse a client's message. Raises StatusError with grpc-go's text if it is invalid."""
     try:
         return kind.FromString(message)

@@ -23,7 +23,7 @@ An answer from memory is never old:
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum.base.key_range import prefix_end
 from kvorum.client.namespace import Namespace
@@ -59,8 +59,8 @@ _LONGEST_KEY: Final = 4096
 """Bytes of the longest key that the proxy owns. A transaction names up to PROXY_LEASING_BATCH leasing keys,
 each twice, and must be shorter than the members' ``--max-request-bytes`` (1.5 MiB)."""
 
-Interval: TypeAlias = tuple[bytes, bytes]
-Send: TypeAlias = Callable[[bytes, SendRequest, Metadata], Awaitable[bytes]]
+type Interval = tuple[bytes, bytes]
+type Send = Callable[[bytes, SendRequest, Metadata], Awaitable[bytes]]
 
 
 class _MissedEventsError(Exception):

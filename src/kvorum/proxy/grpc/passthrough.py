@@ -8,7 +8,7 @@ deadline has passed, the server cancels the call here, and this ends the call to
 import asyncio
 import functools
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, final
 
 from kvorum.base.limits import ASSURED_WAITING_CALLS, WAITING_CALL_BYTES
 from kvorum.client.transport.failover_stream import FailoverStream
@@ -20,9 +20,9 @@ from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proxy.grpc.upstream import CLIENT, Metadata, Upstream, forwarded_metadata
 from kvorum.runtime.memory import MemoryBudget
 
-SendRequest: TypeAlias = Callable[[bytes], Awaitable[bytes]]
+type SendRequest = Callable[[bytes], Awaitable[bytes]]
 """Sends a request to a member on behalf of one call. Raises EtcdError."""
-MethodWrapper: TypeAlias = Callable[[bytes, SendRequest, Metadata], Awaitable[bytes]]
+type MethodWrapper = Callable[[bytes, SendRequest, Metadata], Awaitable[bytes]]
 """Produces the response to a request, using `SendRequest` as needed. Raises EtcdError or StatusError."""
 
 

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from contextvars import ContextVar
 from functools import lru_cache, partial
-from typing import Final, TypeAlias, final
+from typing import Final, final
 from weakref import WeakKeyDictionary
 
 from kvorum.client.address import parse_address
@@ -29,7 +29,7 @@ from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.history import SeenHistory, header_of, linearizable_count
 from kvorum.proxy.grpc.routes import MemberRoute, Routes
 
-Metadata: TypeAlias = tuple[tuple[str, str], ...]
+type Metadata = tuple[tuple[str, str], ...]
 
 CLIENT: Final[ContextVar[object]] = ContextVar("client", default=None)
 """The connection of the client for which a task works, or None for the proxy's own calls."""

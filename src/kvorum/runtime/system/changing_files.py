@@ -10,7 +10,7 @@ last valid set of files stays in use, and the log reports the error in etcd's wo
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Final, Generic, TypeVar, final
+from typing import Final, TypeVar, final
 
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.runtime.system.regular_files import check_reloadable, stamp_of
@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 @final
-class FileSource(Generic[T]):
+class FileSource[T]:
     """A value that is made from files, and made again when one of them changes.
 
     Args:

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from importlib import machinery, util
 from types import ModuleType
-from typing import IO, Any, Final, TypeAlias, final
+from typing import IO, Any, Final, final
 
 PACKAGES: Final = (
     "kvorum", "kvorum__mypyc", "bcrypt", "crc32c", "google._upb", "google.protobuf", "hpack", "httptools",
@@ -45,9 +45,9 @@ kept = sys.modules[{name!r}] = type(sys)({name!r})
 exec(source, vars(kept))
 kept.run_child(state, ({0}, {1}, {2}))
 """
-_Place: TypeAlias = tuple[int, int, int]
+type _Place = tuple[int, int, int]
 """The descriptor, offset and size of kept bytes."""
-_Stamp: TypeAlias = tuple[int, int, float]
+type _Stamp = tuple[int, int, float]
 """The inode, size and modification time of an installed file."""
 
 

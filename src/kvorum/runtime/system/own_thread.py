@@ -11,10 +11,10 @@ import threading
 from collections.abc import Callable
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
-_Inbox: TypeAlias = SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]]]
+type _Inbox = SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]]]
 
 _IDLE_SECONDS: Final = 7.0
 """How long a daemon thread waits for more work. A member's checks recur sooner, and so start no thread."""
@@ -28,7 +28,7 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_idle.clear)
 
 
-def in_own_thread(function: Callable[[], T], name: str, *, daemon: bool = False) -> asyncio.Future[T]:
+def in_own_thread[T](function: Callable[[], T], name: str, *, daemon: bool = False) -> asyncio.Future[T]:
     """Run a function at once, in a thread with this name. The program waits for it, unless it is a daemon.
 
     The function runs to its end, even if the returned future is cancelled.
@@ -64,7 +64,7 @@ def _serve(inbox: _Inbox, is_reused: bool) -> None:
                 return
 
 
-def _run(function: Callable[[], T], outcome: asyncio.Future[T], then: Callable[[], object]) -> None:
+def _run[T](function: Callable[[], T], outcome: asyncio.Future[T], then: Callable[[], object]) -> None:
     try:
         report = partial(outcome.set_result, function())
     except BaseException as error:

@@ -10,7 +10,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, Generic, TypeVar, final
+from typing import Final, TypeVar, final
 
 from kvorum import errors
 from kvorum.base import limits
@@ -34,7 +34,7 @@ Answered = Callable[[Results[T]], None]
 
 
 @final
-class LeaseRequests(Generic[T]):
+class LeaseRequests[T]:
     """The requests of one kind. At most one batch is under way, and later requests form the next one.
 
     Args:
@@ -171,5 +171,5 @@ class LeaseRequests(Generic[T]):
         await checkpoint(lanes().vital, client)
 
 
-def _answered(lease_ids: list[int], results: list[T | None]) -> dict[int, T]:
+def _answered[T](lease_ids: list[int], results: list[T | None]) -> dict[int, T]:
     return {one: result for one, result in zip(lease_ids, results, strict=True) if result is not None}

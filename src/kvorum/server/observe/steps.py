@@ -7,7 +7,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Container, Iterable
 from math import inf
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvorum.server.observe.timeline import MERGED_SECONDS, Timeline
 
@@ -15,7 +15,7 @@ STEPS: Final = ("queue", "consensus", "disk", "apply", "sending")
 QUEUE, CONSENSUS, DISK, APPLY, SENDING = range(len(STEPS))
 _APPENDED, _SYNCED, _COMMITTED = 1, 2, 3
 
-Periods: TypeAlias = list[tuple[float, float, int]]
+type Periods = list[tuple[float, float, int]]
 """The beginning, the end and the step of each period."""
 
 

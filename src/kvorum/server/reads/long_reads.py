@@ -15,7 +15,7 @@ time, because several could each take a part of the free space, and all fail aga
 import asyncio
 import sys
 from collections.abc import Callable
-from typing import Final, Generic, Protocol, TypeVar, final
+from typing import Final, Protocol, TypeVar, final
 
 from kvorum.base import limits
 from kvorum.base.round_robin import RoundRobin
@@ -60,7 +60,7 @@ class LongRead(Protocol):
 
 
 @final
-class _Awaited(Generic[T]):
+class _Awaited[T]:
     """A long read whose result a coroutine awaits."""
 
     request_bytes: Final = 0  # the coroutine may count it

@@ -15,7 +15,7 @@ until the members have compared their indexes (``server/v2/agreement.py``).
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Final, Protocol, TypeAlias, final
+from typing import Final, Protocol, final
 
 from kvorum.base import limits
 from kvorum.base.steps import Steps
@@ -49,10 +49,10 @@ V2_HOLD_SECONDS: Final = 30.0
 """How long a member refuses v2 writes after another one has asked for its tree. A copy is only usable if
 nothing changes until it is in place. Needed only after the last member of etcd 3.6 or later has left."""
 
-Outcome: TypeAlias = V2Event | V2Error | EtcdError
+type Outcome = V2Event | V2Error | EtcdError
 """The result of a request: an event, the store's error, or the cluster's (etcd answers that with 300)."""
 
-Done: TypeAlias = Callable[[Outcome], None]
+type Done = Callable[[Outcome], None]
 
 LACKS_WRITES: Final = "this member has missed v2 writes and waits for the v2 tree of another member"
 """The cause of the error while this member's tree is not complete."""

@@ -4,7 +4,7 @@
 """
 
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 from kvorum.raft.core import FOLLOWER, LEADER, Raft
 from kvorum.raft.log import NOT_MATCHING, RaftLog
@@ -19,7 +19,7 @@ from kvorum.raft.types import (
     Message,
 )
 
-Function: TypeAlias = Callable[..., Any]
+type Function = Callable[..., Any]
 
 
 # --- votes and terms --------------------------------------------------------------------------------------

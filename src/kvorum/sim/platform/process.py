@@ -278,7 +278,7 @@ class Process(asyncio.BaseEventLoop):
         """Do nothing: a cancelled timer is ignored when its time comes."""
 
 
-def _do_work(done: asyncio.Future[T], work: Callable[..., T], arguments: Sequence[Any]) -> None:
+def _do_work[T](done: asyncio.Future[T], work: Callable[..., T], arguments: Sequence[Any]) -> None:
     """Run a thread's job and set its result."""
     try:
         result = work(*arguments)

@@ -222,7 +222,7 @@ class LongRequest:
         self._steps.close()
 
 
-def _keep_returned(steps: Steps[T], returned: list[T]) -> Steps[None]:
+def _keep_returned[T](steps: Steps[T], returned: list[T]) -> Steps[None]:
     """Run the steps. To catch their StopIteration instead would cost each transaction a traceback."""
     returned.append((yield from steps))
 

@@ -9,7 +9,7 @@ are named in the code), ``apply.go``.
 import re
 from base64 import b64decode
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, final
 
 from google.protobuf.message import Message
 
@@ -52,9 +52,9 @@ from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, ROOT, AuthStore
 from kvorum.state.auth.tokens import TokenProvider
 from kvorum.telemetry.logging import Logger
 
-_Answer: TypeAlias = tuple[int, bytes]
+type _Answer = tuple[int, bytes]
 """As ``applier.Answer``."""
-_LongAnswer: TypeAlias = Steps[tuple[int, list[Piece]]]
+type _LongAnswer = Steps[tuple[int, list[Piece]]]
 """As ``applier.LongAnswer``."""
 
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/]*+={0,2}")

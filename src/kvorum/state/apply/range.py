@@ -8,7 +8,7 @@ of limit and bounds.
 import sys
 from collections.abc import Callable
 from functools import cache, partial
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum import errors
 from kvorum.base.pieces import GATHERED_BYTES, Keep, Piece, PieceWriter, keep_in_memory
@@ -56,7 +56,7 @@ _IN_STATE: Final[dict[int, Callable[[bytes], int]]] = {
 _SORT_TARGETS: Final = {_KEY, _VALUE, *_IN_STATE}
 
 
-Readable: TypeAlias = ReadView | WriteTxn
+type Readable = ReadView | WriteTxn
 """What a range reads from: a view of the current state, or an open transaction with its own writes."""
 
 
@@ -159,7 +159,7 @@ def _one(view: Readable, r: RangeOp) -> bytes:
     return b"".join((_KVS_TAG, varint(len(kv)), kv, _COUNT_ONE))
 
 
-Take: TypeAlias = Callable[[list[bytes]], int]
+type Take = Callable[[list[bytes]], int]
 """Gets the next key-values of a response. Returns the change in the memory that it needs."""
 
 

@@ -8,7 +8,7 @@ names and the cluster's version in this way. Those two paths are passed to the m
 
 import re
 from collections.abc import Generator
-from typing import Final, Protocol, TypeAlias, final
+from typing import Final, Protocol, final
 
 from kvorum.base.steps import Steps, finish
 from kvorum.state.apply.revision_skip import revision_after
@@ -19,7 +19,7 @@ from kvorum.storage.v2.paths import clean
 from kvorum.storage.v2.request import V2Request
 from kvorum.storage.v2.store import V2Store
 
-V2Outcome: TypeAlias = V2Event | V2Error | None
+type V2Outcome = V2Event | V2Error | None
 
 
 _OF_ETCD_3_5: Final = "3.5.0"

@@ -19,12 +19,12 @@ _SHORT: Final = 12
 """Parts up to this length keep the order of elements with equal keys."""
 
 
-def sort_appended(pairs: list[Pair[T]]) -> None:
+def sort_appended[T](pairs: list[Pair[T]]) -> None:
     """Sort fewer than ``STABLE_FROM`` pairs by key. Only the last one may be in a wrong place."""
     _sort(pairs, 0, len(pairs))
 
 
-def _sort(pairs: list[Pair[T]], begin: int, end: int) -> None:
+def _sort[T](pairs: list[Pair[T]], begin: int, end: int) -> None:
     """Sort a part. The pair before it, if any, has no greater key."""
     was_balanced = was_in_order = True
     while (size := end - begin) > _SHORT:
@@ -53,7 +53,7 @@ def _sort(pairs: list[Pair[T]], begin: int, end: int) -> None:
     pairs[begin:end] = sorted(pairs[begin:end], key=_key_of)
 
 
-def _divide(
+def _divide[T](
     pairs: list[Pair[T]], begin: int, end: int, belongs_left: Callable[[bytes], bool]
 ) -> tuple[int, bool]:
     """Exchange pairs from both ends. Returns where the right side begins, and whether nothing was moved."""
@@ -71,7 +71,7 @@ def _divide(
         in_order = False
 
 
-def _scatter(pairs: list[Pair[T]], begin: int, size: int) -> None:
+def _scatter[T](pairs: list[Pair[T]], begin: int, size: int) -> None:
     """Exchange three pairs near the middle with others, which pseudo-random numbers choose (xorshift)."""
     number = size
     for near in range(size // 4 * 2 - 1, size // 4 * 2 + 2):
@@ -82,13 +82,13 @@ def _scatter(pairs: list[Pair[T]], begin: int, size: int) -> None:
         _swap(pairs, begin + near, begin + (other - size if other >= size else other))
 
 
-def _is_sorted(pairs: list[Pair[T]], begin: int, end: int) -> bool:
+def _is_sorted[T](pairs: list[Pair[T]], begin: int, end: int) -> bool:
     return all(pairs[at - 1][0] <= pairs[at][0] for at in range(begin + 1, end))
 
 
-def _swap(pairs: list[Pair[T]], one: int, other: int) -> None:
+def _swap[T](pairs: list[Pair[T]], one: int, other: int) -> None:
     pairs[one], pairs[other] = pairs[other], pairs[one]
 
 
-def _key_of(pair: Pair[T]) -> bytes:
+def _key_of[T](pair: Pair[T]) -> bytes:
     return pair[0]

@@ -496,6 +496,6 @@ def check_name(name: str) -> None:
         raise errors.ERR_INVALID_AUTH_MGMT
 
 
-def _record(table: BackendTable, name: str, kind: type[R]) -> R | None:
+def _record[R: (User, Role)](table: BackendTable, name: str, kind: type[R]) -> R | None:
     value = table.get(key_of_name(raw_bytes(name))) if name else None
     return None if value is None else parse_from_go(kind, value)

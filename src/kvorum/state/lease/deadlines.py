@@ -10,7 +10,7 @@ becomes the old one, and each change moves some of its valid entries into a new 
 """
 
 from heapq import heappop, heappush, heapreplace
-from typing import Final, Generic, TypeVar, final
+from typing import Final, TypeVar, final
 
 from kvorum.base.keyset import name_of
 
@@ -27,7 +27,7 @@ _MOVED_AT_ONCE: Final = 16
 
 
 @final
-class Deadlines(Generic[Name]):
+class Deadlines[Name: (int, bytes)]:
     """IDs, each with the time when it is due, in seconds of any clock."""
 
     __slots__ = ("_at", "_heap", "_old", "_queued")

@@ -9,13 +9,13 @@ one; ``height`` and ``farthest`` are those of the subtree.
 """
 
 from collections.abc import Iterator
-from typing import Generic, TypeVar, final
+from typing import TypeVar, final
 
 T = TypeVar("T")
 
 
 @final
-class _Node(Generic[T]):
+class _Node[T]:
     __slots__ = ("end", "farthest", "height", "left", "right", "start", "value")
 
     def __init__(self, start: bytes, end: bytes, value: T) -> None:
@@ -33,7 +33,7 @@ class _Node(Generic[T]):
 
 
 @final
-class IntervalTree(Generic[T]):
+class IntervalTree[T]:
     """Distinct half-open intervals [start, end) of bytes, start < end, each with a value."""
 
     __slots__ = ("_root", "_size")
@@ -87,7 +87,7 @@ class IntervalTree(Generic[T]):
             last = nodes[-1]
 
 
-def _stab_after(node: _Node[T] | None, point: bytes, last: _Node[T] | None, most: int) -> list[_Node[T]]:
+def _stab_after[T](node: _Node[T] | None, point: bytes, last: _Node[T] | None, most: int) -> list[_Node[T]]:
     """Return the first ``most`` nodes after ``last`` that contain the point, in the tree's order."""
     found: list[_Node[T]] = []
     stack: list[_Node[T]] = []
@@ -107,11 +107,11 @@ def _stab_after(node: _Node[T] | None, point: bytes, last: _Node[T] | None, most
     return found
 
 
-def _height(node: _Node[T] | None) -> int:
+def _height[T](node: _Node[T] | None) -> int:
     return 0 if node is None else node.height
 
 
-def _refresh(node: _Node[T]) -> None:
+def _refresh[T](node: _Node[T]) -> None:
     """Recalculate height and farthest end from the children."""
     left, right = node.left, node.right
     farthest = node.end
@@ -129,7 +129,7 @@ def _refresh(node: _Node[T]) -> None:
     node.height = height + 1
 
 
-def _rotate_right(node: _Node[T]) -> _Node[T]:
+def _rotate_right[T](node: _Node[T]) -> _Node[T]:
     top = node.left
     assert top is not None, "a rotation needs the child that rises"
     node.left, top.right = top.right, node
@@ -138,7 +138,7 @@ def _rotate_right(node: _Node[T]) -> _Node[T]:
     return top
 
 
-def _rotate_left(node: _Node[T]) -> _Node[T]:
+def _rotate_left[T](node: _Node[T]) -> _Node[T]:
     top = node.right
     assert top is not None, "a rotation needs the child that rises"
     node.right, top.left = top.left, node
@@ -147,7 +147,7 @@ def _rotate_left(node: _Node[T]) -> _Node[T]:
     return top
 
 
-def _balance(node: _Node[T]) -> _Node[T]:
+def _balance[T](node: _Node[T]) -> _Node[T]:
     """Restore the balance of a node whose subtrees are balanced; return the subtree's new root."""
     lean = _height(node.left) - _height(node.right)
     if lean > 1:
@@ -166,7 +166,7 @@ def _balance(node: _Node[T]) -> _Node[T]:
     return node
 
 
-def _insert(node: _Node[T] | None, new: _Node[T]) -> _Node[T]:
+def _insert[T](node: _Node[T] | None, new: _Node[T]) -> _Node[T]:
     if node is None:
         return new
     if node.precedes(new.start, new.end):
@@ -177,7 +177,7 @@ def _insert(node: _Node[T] | None, new: _Node[T]) -> _Node[T]:
     return _balance(node)
 
 
-def _remove(node: _Node[T] | None, start: bytes, end: bytes) -> _Node[T] | None:
+def _remove[T](node: _Node[T] | None, start: bytes, end: bytes) -> _Node[T] | None:
     assert node is not None, "the interval is in the tree"
     if node.start == start and node.end == end:
         return _join(node.left, node.right)
@@ -188,7 +188,7 @@ def _remove(node: _Node[T] | None, start: bytes, end: bytes) -> _Node[T] | None:
     return _balance(node)
 
 
-def _join(left: _Node[T] | None, right: _Node[T] | None) -> _Node[T] | None:
+def _join[T](left: _Node[T] | None, right: _Node[T] | None) -> _Node[T] | None:
     """Join the two subtrees of a removed node."""
     if left is None:
         return right
@@ -199,7 +199,7 @@ def _join(left: _Node[T] | None, right: _Node[T] | None) -> _Node[T] | None:
     return _balance(first)
 
 
-def _pop_first(node: _Node[T]) -> tuple[_Node[T] | None, _Node[T]]:
+def _pop_first[T](node: _Node[T]) -> tuple[_Node[T] | None, _Node[T]]:
     """Remove the smallest node; return (the remaining subtree, that node)."""
     if node.left is None:
         return node.right, node

@@ -12,7 +12,7 @@ prefixes.
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
-from typing import Final, Generic, TypeVar, final
+from typing import Final, TypeVar, final
 
 from kvorum.base.key_range import prefix_end
 from kvorum.state.watch.intervals import IntervalTree
@@ -24,7 +24,7 @@ MAX_PREFIX_LENGTHS: Final = 32
 
 
 @final
-class RangeIndex(Generic[T]):
+class RangeIndex[T]:
     """Distinct ranges [start, end), each with a value. ``end`` None means no upper bound."""
 
     __slots__ = ("_from", "_length_counts", "_lengths", "_prefixes", "_tree", "_values")

@@ -13,7 +13,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterator
 from itertools import chain, groupby
 from operator import itemgetter
-from typing import Any, Final, Generic, TypeVar, final
+from typing import Any, Final, TypeVar, final
 
 from kvorum.runtime import garbage
 from kvorum.storage.mvcc.keyvalue import key_of
@@ -31,7 +31,7 @@ _FIELD: Final = itemgetter(0)
 
 
 @final
-class Sorter(Generic[Item]):
+class Sorter[Item]:
     """Sorts key-values, or other items, by one of their fields.
 
     Args:

@@ -9,7 +9,7 @@ neighbour.
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from struct import Struct
-from typing import BinaryIO, Final, TypeAlias, final
+from typing import BinaryIO, Final, final
 
 from kvorum.base.steps import Steps
 from kvorum.storage.snapshot.bbolt_format import (
@@ -39,7 +39,7 @@ _STEP_RECORDS: Final = 512
 _BATCH_RECORDS: Final = 16
 _LEAF_HEADS: Final[dict[int, Struct]] = {}
 """Packers for the heads of ``n`` elements at once."""
-Batch: TypeAlias = tuple[list[bytes], list[bytes]]
+type Batch = tuple[list[bytes], list[bytes]]
 """Keys, and their values."""
 
 

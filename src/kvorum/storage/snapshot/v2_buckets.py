@@ -8,7 +8,7 @@ also records the log position and the revision of the backup, which show whether
 """
 
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvorum.base.steps import Steps
 from kvorum.storage.mvcc.lmdb.files import CommittedTables
@@ -19,7 +19,7 @@ from kvorum.storage.v2.tables import LACKS_KEY, NODE_TABLE, STATE_TABLE, has_cli
 
 _POSITION_KEY: Final = b"position"
 _REVISION_KEY: Final = b"revision"
-Tables: TypeAlias = dict[bytes, Iterable[tuple[bytes, bytes]]]
+type Tables = dict[bytes, Iterable[tuple[bytes, bytes]]]
 
 
 def write_v2(view: CommittedTables, writer: BboltWriter) -> Steps[None]:

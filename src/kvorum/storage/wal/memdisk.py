@@ -13,11 +13,11 @@ import errno
 import os
 import random
 from collections.abc import Callable
-from typing import TypeAlias, final
+from typing import final
 
 from kvorum.storage.wal.decoder import SECTOR_BYTES
 
-_Names: TypeAlias = "dict[str, _File]"
+type _Names = "dict[str, _File]"
 
 
 @final

@@ -30,7 +30,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum.base.limits import SLOW_FSYNC_SECONDS
 from kvorum.runtime import failpoint
@@ -39,7 +39,7 @@ from kvorum.storage.wal.wal import Batch, Wal
 
 _LOGGER: Final = logging.getLogger(__name__)
 
-Done: TypeAlias = Callable[[BaseException | None, float], None]
+type Done = Callable[[BaseException | None, float], None]
 """Called on the event loop with the error or None, and with the duration of write and sync in seconds."""
 
 

@@ -8,17 +8,17 @@ and buckets come from ``catalogue.py``. Only bound metrics are exposed.
 
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from kvorum.telemetry.metrics.buckets import Histogram
 from kvorum.telemetry.metrics.catalogue import CATALOGUE, HISTOGRAM, Metric
 
-Labels: TypeAlias = tuple[str, ...]
+type Labels = tuple[str, ...]
 """Label values, in the alphabetical order of the label names in the catalogue."""
 
 
-MetricValue: TypeAlias = float | Histogram
-Source: TypeAlias = Histogram | Callable[[], MetricValue | Mapping[Labels, MetricValue]]
+type MetricValue = float | Histogram
+type Source = Histogram | Callable[[], MetricValue | Mapping[Labels, MetricValue]]
 
 
 def histogram(name: str) -> Histogram:

@@ -8,7 +8,7 @@ import asyncio
 import time
 from collections.abc import Coroutine, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, final
+from typing import TYPE_CHECKING, Any, Final, TypeVar, final
 
 from google.protobuf.message import Message
 
@@ -50,7 +50,7 @@ _READS: Final = frozenset(
 
 
 @final
-class ResponseStream(Generic[R]):
+class ResponseStream[R: Message]:
     """The responses of a stream. Iterate over them, and call ``cancel`` at the end. Any thread may ``send``.
 
     Raises, while iterating:
@@ -287,7 +287,7 @@ class Client:
             raise CallError(RESOURCE_EXHAUSTED, text)
 
 
-def _run(portal: Portal, coroutine: Coroutine[Any, Any, T]) -> T:
+def _run[T](portal: Portal, coroutine: Coroutine[Any, Any, T]) -> T:
     """Return the result of a call. Raises CallError."""
     try:
         return portal.run(coroutine)

@@ -3,7 +3,7 @@
 import json
 import re
 from datetime import datetime
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, final
 
 from kvorum.base.go_json import json_string
 from tests.system.search.differential_v2.wire import Answer
@@ -17,7 +17,7 @@ _LOCAL: Final = re.compile(r"http://127\.0\.0\.1:\d+")
 _ID: Final = re.compile("[0-9a-f]{13,16}")
 _NUMBERS: Final = re.compile(r"\d+")
 
-Plain: TypeAlias = Any
+type Plain = Any
 
 
 @final

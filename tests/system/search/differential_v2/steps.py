@@ -2,7 +2,7 @@
 
 import re
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 FORM: Final = ("Content-Type", "application/x-www-form-urlencoded")
 _RELATIVE: Final = re.compile(r"@(-?\d+)@")
@@ -33,8 +33,8 @@ class Outlive:
     targets: tuple[str, ...]
 
 
-Step: TypeAlias = Ask | Watch | Outlive
-Program: TypeAlias = tuple[Step, ...]
+type Step = Ask | Watch | Outlive
+type Program = tuple[Step, ...]
 
 
 def absolute(text: str, base: int) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from tests.support.clients.load import Load
 from tests.support.cluster import Cluster, forming
@@ -25,7 +25,7 @@ REST_SECONDS: Final = 1.0
 
 EPISODE_SECONDS: Final = 30.0
 
-Say: TypeAlias = Callable[[str], None]
+type Say = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)

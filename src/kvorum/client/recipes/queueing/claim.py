@@ -8,7 +8,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
-Outcome: TypeAlias = Callable[["AsyncClient", Ticket, int], Awaitable[Put]]
+type Outcome = Callable[["AsyncClient", Ticket, int], Awaitable[Put]]
 """Returns the next place of a running ticket. The number is the present revision."""
 
 

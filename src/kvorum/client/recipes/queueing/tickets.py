@@ -307,7 +307,7 @@ async def ranges(client: AsyncClient, *operations: Operation) -> list[KeyValues]
     return reads_of(await client.txn(then=operations))
 
 
-def batches(items: Sequence[T]) -> list[Sequence[T]]:
+def batches[T](items: Sequence[T]) -> list[Sequence[T]]:
     """Return items in parts that fit into a transaction."""
     size = limits.QUEUE_CANDIDATES
     return [items[start : start + size] for start in range(0, len(items), size)]

@@ -15,7 +15,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, S
 from contextlib import suppress
 from dataclasses import asdict
 from hashlib import blake2b
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValue, PermissionDeniedError
 from kvorum.console import limits
@@ -40,7 +40,7 @@ _ADVICE: Final = {
     "empty_values": "; you can accept missing values above",
 }
 
-_Planned: TypeAlias = tuple[Difference, KeyValue | None]
+type _Planned = tuple[Difference, KeyValue | None]
 """A change, and the key as it is now."""
 
 

@@ -15,7 +15,7 @@ A crash leaves a complete database: the old one before the rename, the new one a
 
 import os
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, TypeAlias, final
+from typing import TYPE_CHECKING, Final, final
 
 from kvorum.runtime import failpoint
 from kvorum.storage.mvcc.backend import Backend, read_chunk
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 AT_ONCE: Final = 500
 """Records that are read in one turn of the event loop: about a millisecond."""
 
-Change: TypeAlias = "tuple[bytes, bytes, bytes | None]"
+type Change = "tuple[bytes, bytes, bytes | None]"
 """A table, a key, and its value, or None if the record was deleted."""
 
 

@@ -139,7 +139,9 @@ def run_move_leader(session: Session, words: Words, params: Params) -> None:
     session.show(response, [f"Leadership transferred from {status.leader:x} to {target:x}"])
 
 
-def _changed(session: Session, method: str, request: Message, response: type[R], what: str) -> None:
+def _changed[R: Message](
+    session: Session, method: str, request: Message, response: type[R], what: str
+) -> None:
     answer = session.call(method, request, response)
     header: pb.ResponseHeader = getattr(answer, "header")  # noqa: B009 - R is any answer of Cluster
     session.show(answer, [f"Member {what} {header.cluster_id:16x}"])

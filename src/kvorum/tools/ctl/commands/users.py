@@ -387,5 +387,7 @@ def _texts(words: Words, count: int, problem: str) -> list[str]:
     return [_text(word) for word in words]
 
 
-def _change(session: Session, method: str, request: Message, response: type[R], text: str) -> None:
+def _change[R: Message](
+    session: Session, method: str, request: Message, response: type[R], text: str
+) -> None:
     session.show(session.call(f"Auth/{method}", request, response), [text])

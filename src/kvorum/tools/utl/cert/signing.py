@@ -7,7 +7,7 @@ builder of ``cryptography`` refuses much that old tools wrote, such as Latin-1 o
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
@@ -19,8 +19,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from kvorum.net.tls.der import BIT_STRING, EXTENSIONS_TAG, SEQUENCE, fields, filled
 from kvorum.net.tls.trust.chain_link import ChainLink
 
-PrivateKey: TypeAlias = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
-_Extensions: TypeAlias = list[tuple[x509.ExtensionType, bool]]
+type PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
+type _Extensions = list[tuple[x509.ExtensionType, bool]]
 """Extensions, and whether each is critical."""
 
 _CA_LIFETIME: Final = timedelta(days=3650)
