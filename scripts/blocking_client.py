@@ -13,7 +13,7 @@ import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Container, Sequence
+from collections.abc import Container
 from pathlib import Path
 from typing import Final
 
@@ -128,6 +128,11 @@ def docstring(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef, sourc
     return " " * node.body[0].col_offset + blocking(text) + "\n"
 
 
+def type_parameters(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef) -> str:
+    """Return the type parameters in their brackets, or an empty string."""
+    return f"[{', '.join(map(ast.unparse, node.type_params))}]" if node.type_params else ""
+
+
 def method(
     function: ast.FunctionDef | ast.AsyncFunctionDef, source: str, names: Container[str], *, class_name: str
 ) -> str:
@@ -138,9 +143,8 @@ def method(
     decorators = {ast.unparse(decorator) for decorator in function.decorator_list}
     undo = _UNDONE_BY.get(function.name, "")
     undo = f", self._inner.{undo}" if undo in names else ""
-    head = f"    def {name}({blocking(ast.unparse(function.args))}) -> {blocking(returns)}:\n" + docstring(
-        function, source
-    )
+    signature = f"{type_parameters(function)}({ast.unparse(function.args)}) -> {returns}"
+    head = f"    def {name}{blocking(signature)}:\n{docstring(function, source)}"
     if "overload" in decorators:
         return f"    @overload\n{head.rstrip()} ...\n"
     if "property" in decorators:
@@ -220,6 +224,8 @@ def module(name: str) -> str:
         for target in (
             [node.name]
             if isinstance(node, ast.ClassDef) and not node.name.startswith("_")
+            else [node.name.id]
+            if isinstance(node, ast.TypeAlias)
             else [node.target.id]
             if isinstance(node, ast.AnnAssign) and isinstance(node.target, ast.Name)
             else [node.targets[0].id]
@@ -246,7 +252,8 @@ def module(name: str) -> str:
         text.append("\n@final")
         if "__aexit__" in names:
             text.append('@guarded_by("close")' if owner else "@guarded")
-        text.append(f"class {blocking(found.name)}({bases(found, others)}{base and ', '}{base}):")
+        generic = type_parameters(found)
+        text.append(f"class {blocking(found.name)}{generic}({bases(found)}{base and ', '}{base}):")
         text.append(docstring(found, source))
         for item in (*found.body, *inherited_repr(found, tree)):
             if not isinstance(item, ast.FunctionDef | ast.AsyncFunctionDef):
@@ -271,15 +278,10 @@ def path_of(package: Path, module_name: str) -> Path:
     return package / f"{module_name.replace('.', '/')}.py"
 
 
-def bases(found: ast.ClassDef, names: Sequence[str]) -> str:
-    """Return the bases of a blocking class. They include ``Mapping`` and the like from the source.
-
-    If they have type variables, which are among the module's ``names``, the class has the same ones.
-    """
+def bases(found: ast.ClassDef) -> str:
+    """Return the bases of a blocking class. They include ``Mapping`` and the like from the source."""
     own = [name for name in map(ast.unparse, found.bases) if not name.startswith("_")]
-    variables = [name for name in names if any(re.search(rf"\b{name}\b", base) for base in own)]
-    parameters = f"[{', '.join(variables)}]" if variables else ""
-    return ", ".join([f"Blocking[{found.name}{parameters}]", *own])
+    return ", ".join([f"Blocking[{found.name}{type_parameters(found)}]", *own])
 
 
 def blocking_import(node: ast.Import | ast.ImportFrom) -> str:

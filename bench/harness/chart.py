@@ -89,7 +89,7 @@ def svg(rows: Sequence[tuple[Line, Ratio]]) -> str:
         *(f'<rect {stripe} y="{y - _ROW_HEIGHT / 2}"/>' for y in places[::2]),
         *_legend(),
         *_axis(bottom),
-        *map(_row, rows, places),
+        *map(_row, rows, places, strict=False),
         "</svg>\n",
     )
     return "\n".join(lines)

@@ -5,15 +5,13 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from tests.support.client import Client
 from tests.support.cluster import Cluster
 from tests.support.process import Member
 
 from bench.harness.servers import COMPILED, Server
-
-T = TypeVar("T")
 
 ROUNDS: Final = 5
 """The fewest rounds of a recorded row. With two equal servers, one of them wins all five in one row of 16."""
@@ -132,7 +130,7 @@ class Bench:
     cleanup: ExitStack = field(default_factory=ExitStack)
     helpers: list[Any] = field(default_factory=list)
 
-    def helper(self, start: Callable[[], AbstractContextManager[T]]) -> T:
+    def helper[T](self, start: Callable[[], AbstractContextManager[T]]) -> T:
         """Return the program that stays up for all rounds of the row. The first call starts it."""
         if not self.helpers:
             self.helpers.append(self.cleanup.enter_context(start()))

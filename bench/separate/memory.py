@@ -104,7 +104,7 @@ class Load:
             jobs += [threads.submit(self.write, writer) for writer in range(WRITERS)]
             end = time.monotonic() + seconds
             while not all(job.done() for job in jobs):
-                peaks = list(map(max, peaks, map(anonymous_bytes, members)))
+                peaks = list(map(max, peaks, map(anonymous_bytes, members), strict=True))
                 if time.monotonic() > end or len(self.acknowledged) > MOST_PUTS:
                     self.stop.set()
                 time.sleep(0.01)

@@ -6,15 +6,13 @@ Every method takes the request's fields as keywords and returns the response mes
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar, cast, final
+from typing import Any, Final, cast, final
 
 import grpc
 from google.protobuf.message import Message
 
 from kvorum.errors import EtcdError
 from kvorum.proto import rpc_pb2 as pb
-
-R = TypeVar("R", bound=Message)
 
 CALL_SECONDS: Final = 20.0
 _OPTIONS: Final = (
@@ -75,7 +73,7 @@ class Client:
             else grpc.secure_channel(endpoint, credentials, options=_OPTIONS)
         )
 
-    def call(
+    def call[R: Message](
         self,
         method: str,
         request: Message,
@@ -94,7 +92,7 @@ class Client:
         )
         return cast("R", answer)
 
-    def stream(self, method: str, request: Message, response: type[R]) -> Iterator[R]:
+    def stream[R: Message](self, method: str, request: Message, response: type[R]) -> Iterator[R]:
         """Make a server-streaming call. Raises grpc.RpcError."""
         stub = self.channel.unary_stream(
             f"/{method}", request_serializer=_serialize, response_deserializer=response.FromString

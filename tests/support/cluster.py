@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 import grpc
 
@@ -22,8 +22,6 @@ from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, Program
 from tests.support.waiting import WAIT_SECONDS, WaitError, wait_until
-
-T = TypeVar("T")
 
 POLL_SECONDS: Final = 1.0
 LOOSE: Final = ("--strict-reconfig-check=false",)
@@ -283,7 +281,7 @@ class Cluster:
         }
         return revision
 
-    def _wait(self, look: Callable[[], T | None], what: str, deadline_seconds: float) -> T:
+    def _wait[T](self, look: Callable[[], T | None], what: str, deadline_seconds: float) -> T:
         try:
             return wait_until(look, what, deadline_seconds)
         except WaitError as error:

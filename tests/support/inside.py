@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeVar, final
+from typing import Any, Final, Protocol, final
 
 from kvorum.config.sources import load
 from kvorum.member.member import Member
@@ -21,7 +21,6 @@ from tests.support.memory import FIXED_BUDGET
 from tests.support.ports import free_port
 from tests.support.replaying import check_replay
 
-T = TypeVar("T")
 WAIT_SECONDS: Final = 30.0
 
 
@@ -93,10 +92,10 @@ class Inside:
     def node(self) -> Node:
         return self.member.running.node
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(WAIT_SECONDS)
 
-    def call(self, function: Callable[[], T]) -> T:
+    def call[T](self, function: Callable[[], T]) -> T:
         """Call a function on the member's loop and return its result."""
 
         async def once() -> T:

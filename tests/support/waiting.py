@@ -2,9 +2,7 @@
 
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 POLL_SECONDS: Final = 0.02
 WAIT_SECONDS: Final = 30.0

@@ -16,7 +16,7 @@ from datetime import timedelta
 from functools import cache, partial
 from math import inf
 from pathlib import Path
-from typing import Final, Protocol, TypeVar, final
+from typing import Final, Protocol, final
 from urllib.parse import unquote
 
 from kvorum.archive import s3_settings
@@ -28,8 +28,6 @@ from kvorum.base.presence import is_dir
 from kvorum.runtime.backoff import backoff
 from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.file_sync import sync_file, sync_path
-
-T = TypeVar("T")
 
 _URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):/*(.*)", re.DOTALL)
 _BUCKET: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
@@ -360,7 +358,7 @@ class RetryingStore:
         """Delete files, also if they do not exist."""
         self._retry(partial(self._store.delete, names))
 
-    def _retry(self, request: Callable[[], T]) -> T:
+    def _retry[T](self, request: Callable[[], T]) -> T:
         end, pauses = inf, 0
         while True:
             try:

@@ -5,20 +5,18 @@ import secrets
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from kvorum.archive.errors import ArchiveError, is_panic
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.storage import small_files
 from kvorum.storage.wal.disk import OsDisk
 
-T = TypeVar("T")
-
 
 class BesideLoop(Protocol):
     """Runs a blocking call without holding the event loop."""
 
-    def __call__(self, call: Callable[[], T], /) -> Awaitable[T]:
+    def __call__[T](self, call: Callable[[], T], /) -> Awaitable[T]:
         """Return the call's result, or raise its error."""
 
 

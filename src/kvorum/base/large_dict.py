@@ -6,11 +6,9 @@ second. Nothing else runs meanwhile. This class consists of many dicts, and each
 
 from collections.abc import Iterable, Iterator
 from itertools import chain
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum.base.steps import interruptible
-
-Value = TypeVar("Value")
 
 _PARTS: Final = 64
 MASK: Final = _PARTS - 1

@@ -1,9 +1,7 @@
 """A queue that serves its owners in rotation, so that one with many items does not delay the others."""
 
 from collections import OrderedDict
-from typing import Final, TypeVar, final
-
-T = TypeVar("T")
+from typing import Final, final
 
 
 @final

@@ -5,9 +5,7 @@ result.
 """
 
 from collections.abc import Generator, Iterable, Iterator
-from typing import TypeVar
 
-T = TypeVar("T")
 type Steps[T] = Generator[None, None, T]
 
 

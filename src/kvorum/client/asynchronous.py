@@ -6,7 +6,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from numbers import Real
 from operator import index
-from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, final, overload
+from typing import TYPE_CHECKING, Any, SupportsIndex, final, overload
 
 from google.protobuf.message import Message
 
@@ -61,9 +61,6 @@ from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from opentelemetry.trace import Tracer
-
-R = TypeVar("R", bound=Message)
-T = TypeVar("T")
 
 
 @final
@@ -577,7 +574,7 @@ class AsyncClient:
     @overload
     def cached(self, start: Keys, *, wait_seconds: Seconds | None = None) -> AsyncCached[str]: ...
     @overload
-    def cached(
+    def cached[T](
         self, start: Keys, decode: Callable[[bytes], T], *, wait_seconds: Seconds | None = None
     ) -> AsyncCached[T]: ...
     def cached(
@@ -603,7 +600,7 @@ class AsyncClient:
             raise TypeError('decode is a function. Use cached("config/", json.loads)')
         return AsyncCached(self, b"" if isinstance(start, KeyRange) else start, decode, wait_seconds)
 
-    async def transact(
+    async def transact[T](
         self,
         function: Callable[[AsyncTransaction], Awaitable[T]],
         *,
@@ -668,7 +665,7 @@ class AsyncClient:
 
     # -- any other call ------------------------------------------------------------------------------------
 
-    async def call(
+    async def call[R: Message](
         self,
         method: str,
         request: Message,

@@ -2,14 +2,12 @@
 
 import os
 from collections.abc import Callable, Mapping
-from typing import NotRequired, TypedDict, TypeVar
+from typing import NotRequired, TypedDict
 
 from kvorum.base.duration import parse_duration
 from kvorum.base.golang import parse_bool
 from kvorum.client.security import Tls, hidden_tls
 from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
-
-T = TypeVar("T")
 
 
 class Arguments(TypedDict):
@@ -38,7 +36,7 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Arguments:
     def variable(name: str) -> str:
         return str(environment.get(f"ETCDCTL_{name}") or "")
 
-    def parsed(name: str, parse: Callable[[str], T], default: str) -> T:
+    def parsed[T](name: str, parse: Callable[[str], T], default: str) -> T:
         try:
             return parse(variable(name) or default)
         except ValueError as error:

@@ -16,7 +16,7 @@ from kvorum.errors import ERR_EMPTY_KEY
 from kvorum.proto import kv_pb2, rpc_pb2
 
 _FROM_KEY: Final = b"\0"
-type _KeyRequest = rpc_pb2.RangeRequest | rpc_pb2.PutRequest | rpc_pb2.DeleteRangeRequest | rpc_pb2.Compare
+_KeyRequest = rpc_pb2.RangeRequest | rpc_pb2.PutRequest | rpc_pb2.DeleteRangeRequest | rpc_pb2.Compare
 _TRANSLATED: Final[dict[str, tuple[type[Message], type[Message]]]] = {
     "/etcdserverpb.KV/Range": (rpc_pb2.RangeRequest, rpc_pb2.RangeResponse),
     "/etcdserverpb.KV/Put": (rpc_pb2.PutRequest, rpc_pb2.PutResponse),

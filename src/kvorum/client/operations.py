@@ -13,14 +13,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from inspect import GEN_CLOSED, getgeneratorstate, isgenerator
 from operator import index
-from typing import Final, Literal, SupportsIndex, TypeVar, final
+from typing import Final, Literal, SupportsIndex, final
 
 from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
 from kvorum.client.mistakes import check_bounded, check_granted, check_not_negative, check_range
 from kvorum.proto import rpc_pb2 as pb
-
-Name = TypeVar("Name")
-T = TypeVar("T")
 
 type SortBy = Literal["key", "version", "create_revision", "mod_revision", "value"]
 _TARGETS = {

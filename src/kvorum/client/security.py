@@ -7,13 +7,11 @@ import ssl
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, TypeVar, cast, final
+from typing import Final, NamedTuple, cast, final
 
 from kvorum.client.address import Address
 from kvorum.client.threads.portal import is_too_late_for_threads
 from kvorum.client.transport.hidden import hidden
-
-T = TypeVar("T")
 
 _LOGGER: Final = logging.getLogger(__name__)
 _CONTENTS: Final = re.compile(r"-----BEGIN|PRIVATE KEY-|\n.|\0|^(LS0t|M[CHI])[A-Za-z0-9+/=]{60,}$")

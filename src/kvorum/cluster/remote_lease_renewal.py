@@ -7,7 +7,7 @@ None, and ``server/leases/requests.py`` retries it. Source: etcd ``server/lease/
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -53,8 +53,7 @@ _BATCHES_NOT_SENT: Final = 1000
 LEASE_NOT_FOUND_TTL: Final = -1
 """The TTL in the TimeToLive response for a lease that does not exist."""
 
-T = TypeVar("T")
-Results = list[T | None] | None
+type Results[T] = list[T | None] | None
 """The result of each lease in a batch, or None if it needs a single request. None if the batch has failed."""
 Sender = tuple[int, int]
 """The member that has forwarded a batch, and its term at that moment."""

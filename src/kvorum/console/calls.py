@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar, final
+from typing import Any, Final, final
 
 from kvorum import errors
 from kvorum.base.golang import MAX_INT64
@@ -27,7 +27,6 @@ from kvorum.client.transport.member_errors import was_not_executed
 from kvorum.diagnosis.inspect import NeedsKvorumError
 
 type Answer = dict[str, Any]
-_Choice = TypeVar("_Choice", bound=str)
 
 _STATUSES: Final = {
     "invalid": 400,
@@ -185,7 +184,7 @@ class CallArguments:
             raise ConsoleError("invalid", f"{name} is not true or false")
         return found
 
-    def choice(self, name: str, choices: Collection[_Choice]) -> _Choice:
+    def choice[Choice: str](self, name: str, choices: Collection[Choice]) -> Choice:
         """Return a field with one of several words."""
         for choice in choices:
             if self._fields.get(name) == choice:

@@ -4,13 +4,10 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from math import inf
-from typing import Any, Final, TypeVar, final
+from typing import Any, Final, final
 
 from kvorum.console import limits
 from kvorum.console.calls import Answer
-
-_Subject = TypeVar("_Subject")
-_Result = TypeVar("_Result")
 
 
 async def changed_fields(poll: Callable[[], Awaitable[Answer]]) -> AsyncGenerator[Answer]:
@@ -25,26 +22,26 @@ async def changed_fields(poll: Callable[[], Awaitable[Answer]]) -> AsyncGenerato
         await asyncio.sleep(max(next_at - time.monotonic(), limits.POLL_SECONDS / 2))
 
 
-async def read_each[_Subject, _Result](
-    read: Callable[[_Subject], Awaitable[_Result]], subjects: Sequence[_Subject]
-) -> list[_Result]:
+async def read_each[Subject, Result](
+    read: Callable[[Subject], Awaitable[Result]], subjects: Sequence[Subject]
+) -> list[Result]:
     """Return the result for each subject. Only a few reads run at the same time."""
-    results: list[_Result] = []
+    results: list[Result] = []
     for at in range(0, len(subjects), limits.READS_AT_ONCE):
         results += await asyncio.gather(*map(read, subjects[at : at + limits.READS_AT_ONCE]))
     return results
 
 
 @final
-class PacedReads[_Subject, _Result]:
+class PacedReads[Subject, Result]:
     """Repeats costly reads less often. ``read`` returns a result, and the seconds for which to keep it."""
 
-    def __init__(self, read: Callable[[_Subject], Awaitable[tuple[_Result, float]]]) -> None:
+    def __init__(self, read: Callable[[Subject], Awaitable[tuple[Result, float]]]) -> None:
         self._read: Final = read
-        self._kept: dict[_Subject, tuple[_Result, float, float]] = {}
+        self._kept: dict[Subject, tuple[Result, float, float]] = {}
         """Results, each with the times of its end and of its read."""
 
-    async def get(self, subject: _Subject) -> _Result:
+    async def get(self, subject: Subject) -> Result:
         """Return the kept result for a subject, or read it."""
         if (kept := self._kept.get(subject)) and time.monotonic() < kept[1]:
             return kept[0]

@@ -8,7 +8,7 @@ import asyncio
 import time
 from collections.abc import Coroutine, Sequence
 from math import inf
-from typing import Any, Final, TypeVar, final
+from typing import Any, Final, final
 
 from kvorum.client import Tls
 from kvorum.client.address import Address
@@ -16,8 +16,6 @@ from kvorum.console import limits
 from kvorum.console.calls import ConsoleError
 from kvorum.diagnosis import metric_lines
 from kvorum.diagnosis.member_http import NoResponseError
-
-_Result = TypeVar("_Result")
 
 
 @final
@@ -47,7 +45,7 @@ class QuorumCheck:
             self._is_lost, self._checked_at = is_lost, time.monotonic()
             return is_lost
 
-    async def unless_lost(self, work: Coroutine[Any, Any, _Result]) -> _Result:
+    async def unless_lost[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         """Return the result of work that needs a quorum. Raises ConsoleError instead of waiting in vain."""
         working, losing = asyncio.create_task(work), asyncio.create_task(self._until_lost())
         try:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import Message
 
@@ -13,8 +13,6 @@ from kvorum.client.transport.session import decode
 from kvorum.diagnosis import limits
 from kvorum.errors import DEADLINE_EXCEEDED, UNIMPLEMENTED
 from kvorum.proto.checkup_pb2 import VitalsRequest, VitalsResponse
-
-R = TypeVar("R", bound=Message)
 
 _SERVICE: Final = "kvorumpb."
 

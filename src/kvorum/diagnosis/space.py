@@ -156,7 +156,7 @@ class Survey:
         if not sizes.keys:
             return
         self._add_below(0, sizes, 0, len(sizes.keys))
-        totals = list(map(add, sizes.current_bytes, sizes.history_bytes))
+        totals = list(map(add, sizes.current_bytes, sizes.history_bytes, strict=True))
         self._largest = self._best(self._largest, sizes, totals, attrgetter("total_bytes"), 0)
         self._most_versions = self._best(
             self._most_versions, sizes, sizes.versions, attrgetter("versions"), 1

@@ -3,13 +3,12 @@
 import os
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, TypeVar, cast, final
+from typing import Any, Final, cast, final
 
 from kvorum.base.golang import parse_bool
 from kvorum.client.address import refuse_secrets
 from kvorum.client.transport.hidden import hidden, hidden_urls
 
-T = TypeVar("T")
 type Plain = str | int | float | os.PathLike[str]
 type FlagValue = Plain | Iterable[Plain]
 """True and False for switches, a list for several URLs or names, a mapping for pairs ``name=value``."""

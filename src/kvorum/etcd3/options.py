@@ -4,7 +4,7 @@ import re
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv4Address, IPv6Address
-from typing import Any, Final, NamedTuple, TypeVar, final
+from typing import Any, Final, NamedTuple, final
 
 from kvorum.client import limits
 from kvorum.client.address import Address, parse_address, refuse_ignored_parts, refuse_secrets
@@ -12,9 +12,8 @@ from kvorum.client.security import Tls, latest_context
 from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.hidden import hidden, hidden_urls
 
-T = TypeVar("T")
 type GrpcOptions = Iterable[tuple[str, Any]] | Mapping[str, Any]
-type Host = str | IPv4Address | IPv6Address
+Host = str | IPv4Address | IPv6Address
 type Hosts = Host | Sequence[Host] | None
 
 _ONLY_CONNECT_SECONDS: Final = 20.0

@@ -1,7 +1,7 @@
 """The comparisons and operations of a transaction. Programs reach them through ``client.transactions``."""
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 from kvorum.client.transport.hidden import safe_repr
 from kvorum.etcd3.record import Record
@@ -10,7 +10,6 @@ from kvorum.proto import rpc_pb2 as pb
 
 __all__ = ["BaseCompare", "Create", "Delete", "Get", "Mod", "Put", "Txn", "Value", "Version"]
 
-T = TypeVar("T")
 _SIGNS: Final = {
     pb.Compare.EQUAL: "==",
     pb.Compare.NOT_EQUAL: "!=",

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Self, TypeVar, final
+from typing import Any, Final, Self, final
 
 import hpack
 from google.protobuf.empty_pb2 import Empty
@@ -28,8 +28,6 @@ from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime import timeouts
 
-T = TypeVar("T")
-R = TypeVar("R", bound=Message)
 type Metadata = Sequence[tuple[str, str]]
 
 _READS: Final = frozenset((
@@ -127,7 +125,7 @@ class Channel:
 
     # -- for this package ----------------------------------------------------------------------------------
 
-    def run(self, coroutine: Coroutine[Any, Any, T], timeout: float | None = None) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T], timeout: float | None = None) -> T:
         """Return the result of a coroutine whose own limit is ``timeout``. Raises RpcError."""
         if self.closed:
             coroutine.close()

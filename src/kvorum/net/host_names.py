@@ -11,12 +11,10 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, Final, Protocol, TypeVar, cast
+from typing import Any, Final, Protocol, cast
 
 MAX_LOOKUPS: Final = 500
 """Host names looked up at the same time, each in a thread (Go: the same)."""
-
-T = TypeVar("T")
 
 
 class Connect(Protocol):

@@ -6,15 +6,13 @@ entry, so Kvorum must apply it, too. Go writes unknown fields after all known on
 """
 
 from collections.abc import Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError, Message
 
 from kvorum.proto.descriptors import is_repeated
 from kvorum.proto.wire import delimited, read_varint, varint
-
-M = TypeVar("M", bound=Message)
 
 _VARINT: Final = 0
 _DELIMITED: Final = 2

@@ -11,7 +11,7 @@ Wire format: https://protobuf.dev/programming-guides/encoding/
 
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from google.protobuf.message import DecodeError as ProtobufDecodeError
 from google.protobuf.message import Message as ProtobufMessage
@@ -398,10 +398,7 @@ def _read_field(data: bytes, at: int) -> tuple[int, int, int, int]:
     return field, wire_type, value, end
 
 
-_M = TypeVar("_M", bound=ProtobufMessage)
-
-
-def _parse[_M: ProtobufMessage](message: _M, data: Bytes, what: str) -> _M:
+def _parse[M: ProtobufMessage](message: M, data: Bytes, what: str) -> M:
     try:
         message.ParseFromString(bytes(data))
     except ProtobufDecodeError as error:

@@ -6,16 +6,13 @@ may be wrong. An exception in a request's callback is logged, and only that requ
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, TypeVar, TypeVarTuple
+from typing import Final
 
 from kvorum.errors import INTERNAL, known_error
 from kvorum.telemetry.logging import Logger
 
 ERR_CALLBACK_FAILED: Final = known_error(INTERNAL, "internal error")
 """The response to a request whose callback failed."""
-
-Arguments = TypeVarTuple("Arguments")
-T = TypeVar("T")
 
 
 def call_back[*Arguments](

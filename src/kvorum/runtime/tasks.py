@@ -6,12 +6,10 @@ from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
 from types import coroutine
-from typing import Any, Final, TypeVar, cast, final
+from typing import Any, Final, cast, final
 
 from kvorum.runtime.scheduler import Lane, Scheduler, scheduler_of
 from kvorum.telemetry.logging import Logger
-
-T = TypeVar("T")
 
 
 @final
@@ -22,7 +20,7 @@ class Tasks:
         self._log: Final = log
         self._tasks: Final[dict[asyncio.Task[Any], None]] = {}
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task, and keep a reference until it ends."""
         task = asyncio.get_running_loop().create_task(work, name=getattr(work, "__qualname__", None))
         self._tasks[task] = None

@@ -17,7 +17,7 @@ from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 from hashlib import blake2b
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 import bcrypt
 
@@ -41,8 +41,6 @@ _NICENESS: Final = 5
 """Gives a third of a normal process's share of a busy processor (Linux ``sched_prio_to_weight``). A lower
 priority lets logins time out on a busy machine."""
 _STEP_SECONDS: Final = 0.001
-
-R = TypeVar("R")
 
 
 def checked_cost(cost: int, log: Logger) -> int:
@@ -136,7 +134,7 @@ class PasswordHasher:
             self._matched[pair] = None
         return True
 
-    def _in_thread(self, work: Callable[[], R]) -> asyncio.Future[R]:
+    def _in_thread[R](self, work: Callable[[], R]) -> asyncio.Future[R]:
         if self._closed:
             raise ERR_STOPPED
         return asyncio.get_running_loop().run_in_executor(self._threads, work)

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, Self, TypeVar, final
+from typing import Final, Self, final
 
 from kvorum.base.golang import parse_bool
 from kvorum.client import AsyncClient, Client, EtcdError
@@ -11,7 +11,6 @@ from kvorum.embed import Cluster, Member, StartError
 from kvorum.embed.flags import FlagValue, hidden_flags, merge_flags
 from kvorum.proto import rpc_pb2 as pb
 
-S = TypeVar("S", Member, Cluster)
 type Flags = Mapping[str, FlagValue]
 
 _TEST_FLAGS: Final[Flags] = {"bcrypt-cost": 4, "enable-v2": False}

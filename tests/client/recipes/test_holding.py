@@ -37,7 +37,7 @@ def is_held(client):
 @pytest.mark.parametrize("dropped", ["before enter", "in enter", "in the block", "after the block"])
 def test_a_compiled_caller_that_drops_exit_releases_nothing(client, dropped):
     lock, kept = client.lock("held"), []
-    look_up = partial(kept.extend, map(getattr, [lock], ["__exit__"]))
+    look_up = partial(kept.extend, map(getattr, [lock], ["__exit__"], strict=True))
     steps = {
         "before enter": (look_up, kept.clear, lock.__enter__),
         "in enter": (look_up, lock.__enter__, kept.clear),
@@ -56,7 +56,7 @@ def test_a_compiled_caller_that_drops_exit_releases_nothing(client, dropped):
 @pytest.mark.pythons
 def test_a_compiled_caller_can_keep_exit_for_several_blocks(client):
     lock, kept = client.lock("held"), []
-    for steps in ([partial(kept.extend, map(getattr, [lock], ["__exit__"]))], []):
+    for steps in ([partial(kept.extend, map(getattr, [lock], ["__exit__"], strict=True))], []):
         with without_frame(*steps, lock.__enter__):
             assert is_held(client)
         kept[0](None, None, None)

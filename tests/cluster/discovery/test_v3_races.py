@@ -2,7 +2,7 @@
 
 import asyncio
 from dataclasses import dataclass, field
-from typing import TypeVar, cast
+from typing import cast
 
 import pytest
 from google.protobuf.message import Message
@@ -23,8 +23,6 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.telemetry.logging import Logger
 from tests.support.examples import examples
 
-R = TypeVar("R", bound=Message)
-
 
 @dataclass
 class Keys:
@@ -42,7 +40,7 @@ class Keys:
         self.pairs[key.encode()] = (value.encode(), created)
         self.news.set()
 
-    async def call(self, method: str, request: Message, response: type[R]) -> R:
+    async def call[R: Message](self, method: str, request: Message, response: type[R]) -> R:
         for _ in range(self.order.pop() if self.order else 0):
             await asyncio.sleep(0)
         if self.failures:

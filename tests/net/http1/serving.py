@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar, final
+from typing import Any, Final, final
 
 import uvloop
 
@@ -22,7 +22,6 @@ from kvorum.runtime.system.changing_files import FileSource
 from kvorum.telemetry.logging import DEBUG, Logger
 from tests.support.waiting import wait_until
 
-T = TypeVar("T")
 WAIT_SECONDS: Final = 20.0
 HOST: Final = b"Host: x\r\n"
 
@@ -55,10 +54,10 @@ class LoopThread:
         self._thread = threading.Thread(target=self.loop.run_forever, daemon=True)
         self._thread.start()
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(WAIT_SECONDS)
 
-    def call(self, function: Callable[[], T]) -> T:
+    def call[T](self, function: Callable[[], T]) -> T:
         async def once() -> T:
             return function()
 

@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import pytest
 
@@ -24,7 +24,6 @@ from tests.support.simulated import propose, simulate
 
 pytestmark = [pytest.mark.long, pytest.mark.interpreted]
 
-T = TypeVar("T")
 
 OLD: Final = 7
 NEW: Final = 8

@@ -137,7 +137,7 @@ class WriteChecker:
             for first, second in combinations(served, 2)
             if served[first].header.cluster_id == served[second].header.cluster_id
             and not self._cluster.network.is_cut(first.address, second.address)
-            and any(map(bytes.__ne__, _history(served[first]), _history(served[second])))
+            and any(map(bytes.__ne__, _history(served[first]), _history(served[second]), strict=False))
         ]
 
     async def check(self) -> bool:

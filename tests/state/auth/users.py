@@ -4,7 +4,7 @@ import base64
 import http.client
 import json as jsons
 import urllib.parse
-from typing import Any, Final, Literal, TypeVar, final
+from typing import Any, Final, Literal, final
 
 from google.protobuf.message import Message
 
@@ -12,7 +12,6 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, UserAddOptions
 from tests.support.client import Client
 
-R = TypeVar("R", bound=Message)
 type Kind = Literal["READ", "WRITE", "READWRITE"]
 
 
@@ -25,7 +24,7 @@ class AuthClient:
         self.metadata: Final = metadata
         self.channel: Final = client.channel
 
-    def call(self, method: str, request: Message, response: type[R]) -> R:
+    def call[R: Message](self, method: str, request: Message, response: type[R]) -> R:
         """Make a unary call. Raises grpc.RpcError."""
         return self._client.call(method, request, response, self.metadata)
 

@@ -3,7 +3,7 @@
 import json
 import sys
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -21,8 +21,6 @@ from tests.storage.v2.clock import Clock
 from tests.storage.v2.model import SECOND, Model, RefusedError
 from tests.support.examples import examples
 from tests.support.tables import MemoryTables
-
-T = TypeVar("T")
 
 NAMES = st.sampled_from(["a", "b", "_h", "ü<"])
 PATHS = st.one_of(

@@ -2,7 +2,7 @@
 
 import queue
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, TypeVar, cast, final
+from typing import Any, Final, cast, final
 
 import grpc
 from google.protobuf.message import Message
@@ -12,7 +12,6 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.kv_pb2 import Event
 from tests.support.client import Client
 
-R = TypeVar("R", bound=Message)
 STREAM_SECONDS: Final = 60.0
 
 

@@ -73,8 +73,6 @@ def test_a_call_needs_only_messages_and_connections(start_member: StartMember) -
         modules = imported(endpoint, *words.split())
         assert packages(modules) == {"google", "hpack", "kvorum"}, words
         assert not modules & UNUSED, words
-        if sys.version_info < (3, 14):  # later, asyncio itself imports dataclasses
-            assert words == "member list" or "dataclasses" not in modules, words
 
     # A delayed module is imported when it is used, and before a command holds anything.
     assert PYTHON_PARSER in imported(endpoint, "get", "a", PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION="python")

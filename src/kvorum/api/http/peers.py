@@ -11,7 +11,7 @@ import json
 from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar, final
+from typing import Any, Final, final
 
 from google.protobuf.message import DecodeError
 
@@ -72,7 +72,6 @@ _NO_HEADER: Final = b"\x0a\x00"
 _FEW_PIECES: Final = 8
 """The keys of a lease in so few pieces, of a megabyte each, are sent at once."""
 
-T = TypeVar("T")
 _Response = HttpResponse | Coroutine[Any, Any, HttpResponse]
 
 

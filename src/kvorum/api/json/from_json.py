@@ -9,7 +9,7 @@ import re
 from binascii import a2b_base64
 from collections.abc import Callable
 from functools import cache
-from typing import Any, Final, TypeVar, cast, final
+from typing import Any, Final, cast, final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
@@ -18,7 +18,6 @@ from kvorum.base.golang import quote
 from kvorum.base.limits import MAX_REQUEST_ELEMENTS
 from kvorum.proto.descriptors import is_repeated
 
-M = TypeVar("M", bound=Message)
 type _Convert = Callable[[Any], Any]
 
 _INTEGER: Final = re.compile(r"-?(?:0|[1-9][0-9]{0,19})").fullmatch

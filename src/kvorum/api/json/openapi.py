@@ -94,7 +94,8 @@ def _reference(kind: Descriptor | EnumDescriptor, schemas: _Json) -> _Json:
     if kind.containing_type is not None:
         name = name.removeprefix(kind.file.package)
     if name not in schemas:
-        schemas[name] = schema = _Json()  # before its fields, because messages may contain themselves
+        schema: _Json = {}
+        schemas[name] = schema  # before its fields, because messages may contain themselves
         if isinstance(kind, EnumDescriptor):
             schema |= {"type": "string", "enum": [value.name for value in kind.values]}
         else:

@@ -6,7 +6,7 @@ calls that still wait.
 
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum.api.load.outcomes import LIMIT, WorkFailure, WorkOutcomes, client_text, waiting_since
 from kvorum.base.limits import MAX_CONCURRENT_STREAMS
@@ -23,8 +23,6 @@ from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.stream import WatchStream
 from kvorum.telemetry.closed_connections import CLOSED
 from kvorum.telemetry.work_kinds import CONNECTIONS, IDLE_CONNECTIONS, STREAMS, WATCHES
-
-_T = TypeVar("_T")
 
 _STEP_ITEMS: Final = 1000
 _HANGING_SECONDS: Final = 5.0
@@ -181,7 +179,7 @@ class FailedWorkReporter:
                     yield outcomes.client_of(call), call.weight or 1
 
 
-async def _in_steps[_T](items: Iterable[_T]) -> AsyncIterator[_T]:
+async def _in_steps[T](items: Iterable[T]) -> AsyncIterator[T]:
     """Yield items with pauses for other work. All reports together take turns with the clients."""
     for number, item in enumerate(items, 1):
         yield item

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum.api.v2.credentials import OPERATION_ERRORS, Credentials, V2Access
 from kvorum.api.v2.go_json import first_value
@@ -38,7 +38,6 @@ _STEP_BYTES: Final = 8192
 _STEP_TEXTS: Final = 100
 """The JSON that is written in one step, in about a millisecond."""
 
-T = TypeVar("T")
 type Operation = Callable[[HttpRequest, str], Awaitable[HttpResponse]]
 
 

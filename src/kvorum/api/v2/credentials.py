@@ -9,7 +9,7 @@ authentication is off, that costs one lookup in the tree. Source: etcd 3.4.23 ``
 import json
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from functools import lru_cache
-from typing import Any, Final, Protocol, TypeVar, final
+from typing import Any, Final, Protocol, final
 
 from kvorum.api.gate import COMMON_NAME
 from kvorum.api.http.v3_users import V3Users, basic_auth
@@ -43,7 +43,6 @@ _NEEDS_V3_ROOT: Final = (
     " the users of v2 as that user, and grant permissions to them or to the role guest"
 )
 
-T = TypeVar("T")
 type UpToDate = Callable[[], Awaitable[None]]
 """Returns once this member has applied all committed entries. Raises EtcdError."""
 

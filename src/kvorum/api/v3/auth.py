@@ -13,7 +13,7 @@ from base64 import b64encode
 from collections.abc import Coroutine
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar, final
+from typing import Any, Final, final
 
 from google.protobuf.message import Message
 
@@ -48,7 +48,6 @@ _ONLY_BY_CERTIFICATE: Final = (
     "kvorum: the user was added without a password and cannot get one; delete it and add it with a password"
 )
 
-_WithPassword = TypeVar("_WithPassword", pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)
 
 _FORWARDED: Final[dict[str, tuple[int, type[Message]]]] = {
     "AuthEnable": (request_numbers.AUTH_ENABLE, pb.AuthEnableRequest),
@@ -285,9 +284,9 @@ class AuthService:
         return self.responder.header(result.revision or self.reader.revision) + result.body
 
 
-def _take_password[_WithPassword: (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)](
-    request: _WithPassword,
-) -> tuple[_WithPassword, str]:
+def _take_password[WithPassword: (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)](
+    request: WithPassword,
+) -> tuple[WithPassword, str]:
     """Return a request without its password, and the password.
 
     Raises:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 from functools import partial
-from typing import Final, Protocol, TypeVar, final
+from typing import Final, Protocol, final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -27,8 +27,6 @@ from kvorum.server.proposer import Proposer, Quota
 from kvorum.server.reads.linearizable import LinearizableReads, Read
 from kvorum.server.reads.reader import Reader
 from kvorum.state.apply.applier import Result
-
-M = TypeVar("M", bound=Message)
 
 Propose = ProposeWrite
 

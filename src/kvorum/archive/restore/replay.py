@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, closing
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from kvorum.archive import snapshots
 from kvorum.archive.batches import AppliedBatch, batches_in
@@ -26,8 +26,6 @@ from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.import_bbolt import import_database
 from kvorum.telemetry.logging import Logger
-
-T = TypeVar("T")
 
 _READ_AHEAD: Final = 8
 """Files that are requested at once. A day has tens of thousands, and an object store answers in 20 ms."""

@@ -39,7 +39,7 @@ from kvorum.client.watching.current import watch_for_callback
 
 if TYPE_CHECKING:
     from opentelemetry.trace import Tracer
-from kvorum.client.asynchronous import AsyncClient, R, T
+from kvorum.client.asynchronous import AsyncClient
 from kvorum.client.interruptions.blocks import guarded_by
 from kvorum.client.recipes.transaction import transact_blocking
 from kvorum.client.threads.portal import Blocking, Portal
@@ -491,7 +491,7 @@ class Client(Blocking[AsyncClient]):
     def cached(self, start: Keys, *, wait_seconds: Seconds | None = None) -> Cached[str]: ...
 
     @overload
-    def cached(
+    def cached[T](
         self, start: Keys, decode: Callable[[bytes], T], *, wait_seconds: Seconds | None = None
     ) -> Cached[T]: ...
 
@@ -513,7 +513,7 @@ class Client(Blocking[AsyncClient]):
         """
         return Cached.wrap(self._portal, self._inner.cached(start, decode, wait_seconds=wait_seconds))
 
-    def transact(
+    def transact[T](
         self,
         function: Callable[[Transaction], T],
         *,
@@ -580,7 +580,7 @@ class Client(Blocking[AsyncClient]):
         """The roles and their permissions."""
         return Roles.wrap(self._portal, self._inner.roles)
 
-    def call(
+    def call[R: Message](
         self,
         method: str,
         request: Message,

@@ -25,9 +25,8 @@ from contextlib import suppress
 from functools import lru_cache, partial, wraps
 from opcode import opname
 from types import FrameType, FunctionType, MethodType
-from typing import Any, Final, TypeVar, final
+from typing import Any, Final, final
 
-C = TypeVar("C")
 _WITH_INSTRUCTIONS: Final = ("BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")
 _beginning: Final[dict[int, weakref.ref[_Block]]] = {}
 """The blocks between the lookup of ``__exit__`` and the call of ``__enter__``, by the ID of their frame."""
@@ -192,7 +191,7 @@ def guarded_async[C](cls: type[C]) -> type[C]:
     return cls
 
 
-def guarded_by(name: str) -> Callable[[type[C]], type[C]]:
+def guarded_by[C](name: str) -> Callable[[type[C]], type[C]]:
     """Guard the blocks of a class that is open before ``__enter__``. The named method may be called twice."""
 
     def decorate(cls: type[C]) -> type[C]:

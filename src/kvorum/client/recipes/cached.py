@@ -1,7 +1,7 @@
 """A mapping that follows the keys under a prefix."""
 
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
-from typing import TYPE_CHECKING, Any, Final, TypeVar, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.expiry import Seconds, seconds_of
@@ -15,12 +15,10 @@ from kvorum.runtime.backoff import backoff
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
-T = TypeVar("T")
-
 
 @final
 @guarded_async
-class AsyncCached(Mapping[str, T]):
+class AsyncCached[T](Mapping[str, T]):
     """The keys under a prefix, as a mapping in memory that follows the store.
 
         async with client.cached("config/", json.loads) as config:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final, TypeVar, final
+from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client.errors import CompactedError, FutureRevisionError
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
@@ -21,8 +21,6 @@ from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
-
-T = TypeVar("T")
 
 
 @final
@@ -129,7 +127,7 @@ class AsyncElection:
         else:
             await self.resign()
 
-    async def run_as_leader(self, function: Callable[[], Awaitable[T]], value: Text = "") -> T | None:
+    async def run_as_leader[T](self, function: Callable[[], Awaitable[T]], value: Text = "") -> T | None:
         """Campaign, run a function while the process leads, and campaign again if it is deposed.
 
             leading = asyncio.create_task(client.election("scheduler").run_as_leader(schedule))

@@ -13,7 +13,7 @@ import types
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, TypeVar, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError, WaitTimeoutError
@@ -33,7 +33,6 @@ from kvorum.runtime.backoff import backoff
 if TYPE_CHECKING:
     from kvorum.client.recipes.election import AsyncElection
 
-T = TypeVar("T")
 _LOGGER: Final = logging.getLogger(__name__)
 
 
@@ -286,7 +285,7 @@ class _LeadingTask:
         if not (cancellation.args and self.is_told):
             self.cancel()
 
-    async def _run(self, function: Callable[[], Awaitable[T]]) -> T:
+    async def _run[T](self, function: Callable[[], Awaitable[T]]) -> T:
         await asyncio.sleep(0)  # an eager task would run before ``task`` is set
         if self._leadership.lost:
             self.cancel_once()
@@ -366,7 +365,7 @@ class BlockingLeading:
     _portal: Portal
     _inner: AsyncElection
 
-    def run_as_leader(self, function: Callable[[Leadership], T], value: Text = "") -> T | None:
+    def run_as_leader[T](self, function: Callable[[Leadership], T], value: Text = "") -> T | None:
         """Campaign, call a function in this thread while the process leads, and campaign again after a loss.
 
             def schedule(leadership):

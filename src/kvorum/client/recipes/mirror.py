@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeVar, final
+from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
@@ -27,8 +27,6 @@ from kvorum.runtime import timeouts
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
-T = TypeVar("T")
-R = TypeVar("R")
 _LOGGER: Final = logging.getLogger(__name__)
 _CONFIRMED_SECONDS: Final = 0.1
 """How long readers rely on a confirmation by the members, where uWSGI suspends the client's thread."""
@@ -146,7 +144,7 @@ class Mirror[T]:
         )
         return f"{shown(self._prefix)}, {state}"
 
-    def read(self, look: Callable[[dict[str, Entry[T]]], R]) -> R:
+    def read[R](self, look: Callable[[dict[str, Entry[T]]], R]) -> R:
         """Return what a quick function finds in the entries of one revision. Any thread may call this.
 
         Raises:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, S
 from contextlib import contextmanager
 from itertools import count
 from operator import index
-from typing import TYPE_CHECKING, Any, Final, Self, SupportsIndex, TypeVar, final
+from typing import TYPE_CHECKING, Any, Final, Self, SupportsIndex, final
 
 from kvorum.client import limits
 from kvorum.client.errors import (
@@ -32,8 +32,6 @@ from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
-
-T = TypeVar("T")
 
 
 @final

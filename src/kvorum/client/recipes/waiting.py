@@ -12,7 +12,7 @@ import re
 import weakref
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeVar, final
+from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import (
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
     from kvorum.client.transport.session import ClientSession
 
-T = TypeVar("T")
 _LOGGER: Final = logging.getLogger(__name__)
 _TLS_REFUSAL: Final = re.compile(rf"_alert_\w*(certificate|unknown_ca)|record_layer_failure|{NO_TLS}")
 """The reasons of a failed connection if a member refuses the client's certificate, or does not use TLS."""
@@ -143,7 +142,7 @@ class Wait:
         """How long a failed wait waits for its cleanup, which then continues in the background."""
         return 0.0 if self.in_outage else limits.WAIT_OVERRUN_SECONDS
 
-    async def outlast(self, step: Callable[[AsyncClient], Awaitable[T]]) -> T:
+    async def outlast[T](self, step: Callable[[AsyncClient], Awaitable[T]]) -> T:
         """Return the result of a step, which must be safe to repeat after a write with an unknown outcome.
 
         Raises:

@@ -11,7 +11,7 @@ import weakref
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import ContextVar
-from typing import Any, Final, NoReturn, Self, TypeVar, final
+from typing import Any, Final, NoReturn, Self, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, cleanup_errors
@@ -19,7 +19,6 @@ from kvorum.client.interruptions.signals import acquire
 from kvorum.client.threads import forks, green, uwsgi
 from kvorum.errors import CANCELLED
 
-T = TypeVar("T")
 type Undo[T] = Callable[[T], Coroutine[Any, Any, Any] | None]
 """Takes a result back that an interrupted call could not return. It runs in the loop's thread."""
 TAKING_THREAD: Final[ContextVar[threading.Thread | None]] = ContextVar("taking_thread", default=None)
@@ -156,7 +155,7 @@ class Portal:
         """Whether the loop runs between calls, too. A green thread runs only while the others wait."""
         return self._loop is not None and self._has_system_thread and not sys.is_finalizing()
 
-    def run(self, coroutine: Coroutine[Any, Any, T], undo: Undo[T] | None = None) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T], undo: Undo[T] | None = None) -> T:
         """Return the coroutine's result, or raise its exception. An interruption cancels it.
 
         Args:
@@ -169,7 +168,7 @@ class Portal:
         """
         return self._result(_Outcome(coroutine, undo), _Outcome.cancel)
 
-    def finish(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def finish[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Do the same with what gives something back. An interruption only ends the wait for it."""
         outcome = _Outcome(coroutine)
         outcome.taker = threading.current_thread()
@@ -178,7 +177,7 @@ class Portal:
         finally:
             del outcome  # as in ``_result``
 
-    def _result(self, outcome: _Outcome[T], interrupt: Callable[[_Outcome[T]], None]) -> T:
+    def _result[T](self, outcome: _Outcome[T], interrupt: Callable[[_Outcome[T]], None]) -> T:
         try:
             self._check_process()
             if self._blocks_loop():
@@ -200,7 +199,7 @@ class Portal:
         finally:
             del outcome  # it refers to the exception, and the exception to this frame
 
-    def call(self, function: Callable[[], T]) -> T:
+    def call[T](self, function: Callable[[], T]) -> T:
         """Return the result of a function that must run in the loop's thread."""
 
         async def run() -> T:
@@ -208,7 +207,7 @@ class Portal:
 
         return self.run(run())
 
-    def next(self, coroutine: Coroutine[Any, Any, T], undo: Undo[T] | None = None) -> T:
+    def next[T](self, coroutine: Coroutine[Any, Any, T], undo: Undo[T] | None = None) -> T:
         """Return the result of an ``__anext__``, for a ``__next__``."""
         try:
             return self.run(coroutine, undo)
@@ -229,7 +228,9 @@ class Portal:
         with cleanup_errors(error):  # the client may be closed
             self.finish(context.__aexit__(error, exception, None))
 
-    def take(self, coroutine: Coroutine[Any, Any, T], give_back: Callable[[], Coroutine[Any, Any, Any]]) -> T:
+    def take[T](
+        self, coroutine: Coroutine[Any, Any, T], give_back: Callable[[], Coroutine[Any, Any, Any]]
+    ) -> T:
         """Take a lock or the like. After an interruption that comes too late to prevent it, give it back.
 
         The result False means that the coroutine has taken nothing.
@@ -241,7 +242,7 @@ class Portal:
         finally:
             del outcome  # as in ``_result``
 
-    def iterate(self, generator: AsyncIterator[T]) -> Iterator[T]:
+    def iterate[T](self, generator: AsyncIterator[T]) -> Iterator[T]:
         """Yield what a generator yields. Items that come quickly cross the threads together."""
 
         async def take() -> list[T]:
@@ -479,9 +480,6 @@ def _run(loop: asyncio.AbstractEventLoop) -> None:
             loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
         loop.run_until_complete(asyncio.sleep(0))  # cancelled connections close their sockets
         loop.close()
-
-
-A = TypeVar("A")
 
 
 class Blocking[A]:

@@ -10,9 +10,7 @@ because Rich shortens a long value before it takes the ``repr``.
 from collections.abc import Callable
 from functools import wraps
 from types import FunctionType
-from typing import Any, Final, TypeVar, cast, final
-
-T = TypeVar("T")
+from typing import Any, Final, cast, final
 
 _MASK: Final = "<hidden>"
 _SECRET_FIELDS: Final = ("password", "hashedPassword", "token")

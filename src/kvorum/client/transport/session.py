@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar, final
+from typing import TYPE_CHECKING, Final, NamedTuple, final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -46,7 +46,6 @@ from kvorum.runtime import timeouts
 if TYPE_CHECKING:
     from kvorum.client.threads.portal import Portal
 
-R = TypeVar("R", bound=Message)
 
 MORE_FIELDS: Final[ContextVar[bytes]] = ContextVar("more_fields", default=b"")
 """Header fields for all calls of the current task. The console names its browser with them."""
@@ -236,7 +235,7 @@ class ClientSession:
         connections = [connection for pool in pools for connection in pool.begin_close()]
         await asyncio.gather(*(connection.wait_closed() for connection in connections))
 
-    async def call(
+    async def call[R: Message](
         self,
         method: str,
         request: Message,
@@ -288,7 +287,7 @@ class ClientSession:
             self.namespace.leave_call(path, answer)
         return answer
 
-    async def call_slow(
+    async def call_slow[R: Message](
         self,
         method: str,
         request: Message,

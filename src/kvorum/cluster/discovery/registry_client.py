@@ -5,7 +5,7 @@
 """
 
 import asyncio
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from google.protobuf.message import Message
 
@@ -21,8 +21,6 @@ from kvorum.errors import EtcdError
 from kvorum.net.tls.contexts import check_pairs, client_context
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.proto import rpc_pb2 as pb
-
-R = TypeVar("R", bound=Message)
 
 
 @final
@@ -43,7 +41,7 @@ class RegistryClient:
     async def __aexit__(self, *_: object) -> None:
         await self._session.close()
 
-    async def call(self, method: str, request: Message, response: type[R]) -> R:
+    async def call[R: Message](self, method: str, request: Message, response: type[R]) -> R:
         """Make a unary call. It may be executed twice.
 
         Raises:

@@ -12,7 +12,7 @@ Unlike etcd, a member reads the keys again after each watch event. Source of beh
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeVar, final
+from typing import Final, Protocol, final
 
 from google.protobuf.message import Message
 
@@ -35,8 +35,6 @@ from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.redaction import shown_value
 
 PREFIX: Final = "/_etcd/registry"
-
-R = TypeVar("R", bound=Message)
 
 
 @final
@@ -64,7 +62,7 @@ class RegistryState:
 class Registry(Protocol):
     """The calls to the discovery service that a member needs."""
 
-    async def call(self, method: str, request: Message, response: type[R]) -> R:
+    async def call[R: Message](self, method: str, request: Message, response: type[R]) -> R:
         """Make a unary call. Raises UnavailableError."""
 
     async def changed(self, prefix: bytes, revision: int) -> None:

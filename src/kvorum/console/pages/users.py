@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from hashlib import sha256
 from itertools import accumulate
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.client import AsyncClient, AuthenticationError, EtcdError, KeyRange, PermissionDeniedError, prefix
@@ -21,8 +21,6 @@ from kvorum.diagnosis.top import ask_members
 from kvorum.errors import ERR_AUTH_NOT_ENABLED, ERR_NOT_CAPABLE, ERR_ROLE_NOT_FOUND, ERR_USER_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.go_strings import with_bytes
-
-_Item = TypeVar("_Item", bytes, KeyRange)
 
 _ROOT: Final = b"root"
 """The role that permits everything. Users can have it even if it was never added."""
@@ -69,9 +67,9 @@ async def _visible_names(call: PageCall) -> tuple[Sequence[bytes], Sequence[byte
     return users, [_ROOT, *(role for role in roles if role != _ROOT)], True
 
 
-def _part[_Item: (bytes, KeyRange)](
-    call: PageCall, kind: str, items: Sequence[_Item], size: int
-) -> tuple[list[_Item], Answer]:
+def _part[Item: (bytes, KeyRange)](
+    call: PageCall, kind: str, items: Sequence[Item], size: int
+) -> tuple[list[Item], Answer]:
     """Return the items that a call chooses, and their position among all that pass its filter."""
     wanted = call.data(f"{kind}_filter", b"")
     passing = [item for item in items if wanted in _bytes_of(item)[0]]

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
 from enum import StrEnum
 from itertools import chain
-from typing import Any, Final, NamedTuple, TypeVar, final
+from typing import Any, Final, NamedTuple, final
 
 from kvorum.base.go_json import json_text
 from kvorum.base.golang import MAX_UINT64
@@ -356,7 +356,7 @@ def encode_marks(marks: Marks) -> list[int]:
 def decode_marks(values: Any) -> Marks:
     """Read the result of ``encode_marks``. Raises ValueError or TypeError."""
     numbers = list(map(_number, values))
-    return tuple(map(LogMark, numbers[::3], numbers[1::3], numbers[2::3]))
+    return tuple(map(LogMark, numbers[::3], numbers[1::3], numbers[2::3], strict=False))
 
 
 def encode_seen(seen: Mapping[int, Promise]) -> list[list[int]]:
@@ -419,7 +419,6 @@ _SENT: Final[dict[type, dict[str, Any]]] = {
     for kind in (PeerStatus, JoinRequest)
 }
 """For each message, the readers of its fields."""
-_Message = TypeVar("_Message", PeerStatus, JoinRequest)
 
 
 def _encode(message: PeerStatus | JoinRequest, **replaced: object) -> bytes:
@@ -427,7 +426,7 @@ def _encode(message: PeerStatus | JoinRequest, **replaced: object) -> bytes:
     return json_text(sent | replaced).encode()
 
 
-def _decode[_Message: (PeerStatus, JoinRequest)](kind: type[_Message], body: bytes) -> _Message:
+def _decode[Message: (PeerStatus, JoinRequest)](kind: type[Message], body: bytes) -> Message:
     found = read_response(body)
     try:
         return kind(**{name: read(found[name]) for name, read in _SENT[kind].items() if name in found})

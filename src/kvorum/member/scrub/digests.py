@@ -8,7 +8,7 @@ have none, so they can be compared only if they have not changed between the two
 import json
 from collections.abc import Callable
 from contextlib import ExitStack, closing
-from typing import Any, Final, NamedTuple, TypeVar, final
+from typing import Any, Final, NamedTuple, final
 
 from kvorum.archive.state_hash import LEASES, USERS, V2_KEYS, hash_tables
 from kvorum.base import limits
@@ -31,8 +31,6 @@ NO_KEYS: Final = -1
 
 _CATCH_UP_SECONDS: Final = 10.0
 _STEP_RECORDS: Final = 500
-
-T = TypeVar("T")
 
 
 class Digest(NamedTuple):
@@ -132,7 +130,7 @@ class Digests:
         self._has_given_way = False
         return digest._replace(keys=keys)
 
-    async def _finish(self, steps: Steps[T], generation: int, hold: Hold, *, keeps_pages: bool) -> T:
+    async def _finish[T](self, steps: Steps[T], generation: int, hold: Hold, *, keeps_pages: bool) -> T:
         """Run the steps. ``keeps_pages`` says that they have a read transaction."""
         store, timers = self._node.store, self._node.timers
         with closing(steps):

@@ -1,14 +1,12 @@
 """Parses the requests of health, reflection and Inspect. They need no permissions, and have few fields."""
 
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import DecodeError, Message
 
 from kvorum.errors import RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.grpc.messages import unreadable_message
 from kvorum.proto.elements import takes_long_to_parse
-
-M = TypeVar("M", bound=Message)
 
 _MAX_FIELDS: Final = 100
 """Fields of a large request. Valid requests have four at most, and a million take 70 ms to parse."""

@@ -10,7 +10,7 @@ same holds for an earlier read. Source of behaviour: etcd ``server/proxy/grpcpro
 """
 
 from collections.abc import Iterator
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -24,8 +24,6 @@ from kvorum.proxy.grpc.history import SeenHistory, header_of
 from kvorum.proxy.grpc.passthrough import SendRequest
 from kvorum.proxy.grpc.upstream import Metadata
 from kvorum.proxy.metrics import GrpcProxyMetrics
-
-M = TypeVar("M", bound=Message)
 
 
 @final

@@ -10,7 +10,7 @@ last valid set of files stays in use, and the log reports the error in etcd's wo
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.runtime.system.regular_files import check_reloadable, stamp_of
@@ -19,8 +19,6 @@ TLS_FILES_CHECK_SECONDS: Final = 1.0
 """How old the last check of all TLS files may be when a handshake begins (etcd reads them each time)."""
 TLS_FILES_WAIT_SECONDS: Final = 0.25
 """Longest wait for such a check. Until it ends, the previous files are used."""
-
-T = TypeVar("T")
 
 
 @final

@@ -11,9 +11,8 @@ import threading
 from collections.abc import Callable
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
-T = TypeVar("T")
 type _Inbox = SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]]]
 
 _IDLE_SECONDS: Final = 7.0

@@ -172,7 +172,7 @@ class TimesFile:
 
     def _encoded(self, times: RevisionTimes) -> bytearray:
         data = bytearray()
-        for row in map(_ROW.pack, *times._columns):
+        for row in map(_ROW.pack, *times._columns, strict=True):
             self._checksum = zlib.crc32(row, self._checksum)
             data += row + _CHECKSUM.pack(self._checksum)
         return data

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
 from functools import partial
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum.base.pieces import Keep, Piece, PieceWriter, keep_in_memory
 from kvorum.base.steps import Steps
@@ -53,7 +53,6 @@ LEASE_PAUSE_BUDGET_SECONDS: Final = 30.0
 LEASE_PAUSE_SHARE: Final = 0.1
 """The share of the time by which that budget grows again."""
 
-T = TypeVar("T")
 
 _KEYS_TAG: Final = b"\x2a"
 """LeaseTimeToLiveResponse: keys = 5."""
@@ -319,7 +318,7 @@ class Leases:
         await self._prolong(lease_ids, self._catch_up())
         return True
 
-    async def _prolong(self, lease_ids: Sequence[int], wait: Awaitable[T]) -> T:
+    async def _prolong[T](self, lease_ids: Sequence[int], wait: Awaitable[T]) -> T:
         """Keep leases from expiring while their renewals wait for the log."""
         self._waiting_for_log[wait] = lease_ids
         try:

@@ -10,7 +10,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum import errors
 from kvorum.base import limits
@@ -29,8 +29,7 @@ LEASE_REQUESTS_TO_LEADER: Final = 4
 """Single renewals that a follower forwards at the same time, each on a connection of its own, and as many
 TimeToLive requests. Clients take turns (etcd: no bound)."""
 
-T = TypeVar("T")
-Answered = Callable[[Results[T]], None]
+type Answered[T] = Callable[[Results[T]], None]
 
 
 @final

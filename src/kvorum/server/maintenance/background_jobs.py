@@ -10,7 +10,7 @@ from contextlib import closing, nullcontext
 from datetime import timedelta
 from functools import partial
 from math import inf
-from typing import Final, Protocol, TypeVar, final
+from typing import Final, Protocol, final
 
 from kvorum.base import limits
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV, ERR_STOPPED
@@ -43,15 +43,12 @@ COMPACTION_SLICE_SECONDS: Final = 0.003
 _WAIT_FOR_WATCHERS_SECONDS: Final = 3.0
 """How long a compaction waits for watchers that catch up. After a large revision, that is all of them."""
 
-R = TypeVar("R")
-R_co = TypeVar("R_co", covariant=True)
 
-
-class Job(Protocol[R_co]):
+class Job[R](Protocol):
     """A hash that is computed in steps (``storage/mvcc/maintenance/hash.py``)."""
 
     @property
-    def result(self) -> R_co:
+    def result(self) -> R:
         """The hash, once it is complete."""
 
     def step(self) -> bool:
@@ -122,11 +119,11 @@ class Hashes:
         """Hash the whole backend, after the running compactions. Raises EtcdError: ERR_STOPPED."""
         return await self._run(self._store.hash_job, self.backend_seconds, client, after_compactions=True)
 
-    async def run(self, begin: Callable[[Store], Job[R]]) -> R:
+    async def run[R](self, begin: Callable[[Store], Job[R]]) -> R:
         """Compute another kind of hash, which etcd's metrics do not count. Raises EtcdError: ERR_STOPPED."""
         return await self._run(partial(begin, self._store), None, None)
 
-    async def _run(
+    async def _run[R](
         self,
         begin: Callable[[], Job[R]],
         seconds: Histogram | None,
@@ -158,7 +155,7 @@ class Hashes:
 
         return await self._precedence.until_finished(attempt)
 
-    def _step(self, job: Job[R]) -> bool:
+    def _step[R](self, job: Job[R]) -> bool:
         """Run one step. Returns True when complete. Raises ERR_STOPPED, also if the disk has failed."""
         outcome: bool | DamagedDatabaseError | None = None
 

@@ -28,7 +28,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from math import inf
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.errors import UNKNOWN, EtcdError
@@ -53,8 +53,6 @@ LONG_WAIT_SECONDS: Final = 600.0
 
 _PROBLEM: Final = "job-waiting"
 _GIVES_WAY: Final = "a job gives way to a compaction, because the quota is near"
-
-T = TypeVar("T")
 
 
 class GaveWayError(Exception):
@@ -106,7 +104,7 @@ class Precedence:
         self.is_stopped = False
         """Whether the store is about to be closed."""
 
-    async def until_finished(self, attempt: Callable[[int], Awaitable[T]]) -> T:
+    async def until_finished[T](self, attempt: Callable[[int], Awaitable[T]]) -> T:
         """Run a job, and again if it gives way. It gets the number of earlier attempts. Raises EtcdError."""
         for number in range(ATTEMPTS):
             if number:

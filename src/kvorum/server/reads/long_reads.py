@@ -15,7 +15,7 @@ time, because several could each take a part of the free space, and all fail aga
 import asyncio
 import sys
 from collections.abc import Callable
-from typing import Final, Protocol, TypeVar, final
+from typing import Final, Protocol, final
 
 from kvorum.base import limits
 from kvorum.base.round_robin import RoundRobin
@@ -30,7 +30,6 @@ from kvorum.storage.mvcc.scan import StoreReplacedError
 SHORT_READ_STEPS: Final = 16
 """Steps after which such a read counts as long: about 8,000 keys."""
 
-T = TypeVar("T")
 
 _ROOM_POLL_SECONDS: Final = 0.01
 """How often one of the reads without room looks for it. No event announces free disk space."""
@@ -249,7 +248,7 @@ class LongReads:
         self._requests.add(-long_bytes(read.request_bytes), read.client)
         self._partial.release(read)
 
-    async def finish(self, client: object, begin: Callable[[], Steps[T]]) -> T:
+    async def finish[T](self, client: object, begin: Callable[[], Steps[T]]) -> T:
         """Run the steps that ``begin`` returns, and return their result. ``begin`` may be called again.
 
         Raises:

@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from functools import partial
 from io import FileIO
 from pathlib import Path
-from typing import BinaryIO, Final, TypeVar, final
+from typing import BinaryIO, Final, final
 
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
@@ -69,7 +69,6 @@ former leader may have sent another."""
 PREPARED_SNAPSHOT_CHECK_SECONDS: Final = 10.0
 """How often prepared databases are checked for being older than the log."""
 
-T = TypeVar("T")
 
 _POLL_SECONDS: Final = 0.01
 _POLLS: Final = 6000
@@ -669,7 +668,7 @@ class SnapshotSink:
         if left_out:
             self._log.warn("ignored unknown buckets of a database snapshot", buckets=left_out)
 
-    async def _in_thread(self, work: Callable[..., T], *arguments: object) -> T:
+    async def _in_thread[T](self, work: Callable[..., T], *arguments: object) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
 
 

@@ -10,17 +10,14 @@ import contextvars
 import signal
 from asyncio import events
 from collections import deque
-from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar, TypeVarTuple, final
+from typing import Any, Final, Protocol, final
 
 from kvorum.runtime.helpers.child import STANDARD_INPUT
 from kvorum.sim.platform.loop import SimulatedLoop
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 _SHORTEST_DELAY_SECONDS: Final = 1e-6
 """A real clock advances during any delay. Code that waits for the rest of a rounded time depends on that."""
@@ -72,7 +69,7 @@ class Process(asyncio.BaseEventLoop):
         """Return the seconds on this process's clock. It starts at 1000 and runs at ``rate``."""
         return 1000.0 + (self._loop.now - self._started) * self._rate
 
-    def call_later(
+    def call_later[*Ts](
         self,
         delay: float,
         callback: Callable[[*Ts], object],
@@ -86,7 +83,7 @@ class Process(asyncio.BaseEventLoop):
             self._loop.call_later(seconds / self._rate, self._do, handle)
         return handle
 
-    def call_at(
+    def call_at[*Ts](
         self,
         when: float,
         callback: Callable[[*Ts], object],
@@ -96,7 +93,7 @@ class Process(asyncio.BaseEventLoop):
         """Call ``callback`` at a time of this process's clock."""
         return self.call_later(when - self.time(), callback, *args, context=context)
 
-    def call_soon(
+    def call_soon[*Ts](
         self, callback: Callable[[*Ts], object], *args: *Ts, context: contextvars.Context | None = None
     ) -> asyncio.Handle:
         """Call ``callback`` in the next turn of the loop."""
@@ -192,20 +189,22 @@ class Process(asyncio.BaseEventLoop):
         """Return a future of this process."""
         return asyncio.Future(loop=self)
 
-    def create_task(
+    def create_task[T](
         self,
-        coro: Generator[Any, None, T] | Coroutine[Any, Any, T],
+        coro: Coroutine[Any, Any, T],
         *,
         name: object = None,
         context: contextvars.Context | None = None,
+        eager_start: bool | None = None,
     ) -> asyncio.Task[T]:
         """Start a task of this process."""
+        assert not eager_start, "a task's first step runs inside its process"
         task = asyncio.Task(coro, loop=self, name=None if name is None else str(name), context=context)
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
         return task
 
-    async def result_of(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def result_of[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run ``work`` inside the process for a caller outside.
 
         The caller waits forever if the process dies.
@@ -223,7 +222,7 @@ class Process(asyncio.BaseEventLoop):
         self.run(lambda: self.create_task(do()))
         return await done
 
-    def run_in_executor(
+    def run_in_executor[*Ts, T](
         self, executor: Executor | None, func: Callable[[*Ts], T], *args: *Ts
     ) -> asyncio.Future[T]:
         """Run a thread's job in one moment, after the jobs submitted before it.

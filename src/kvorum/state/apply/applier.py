@@ -16,7 +16,7 @@ lack of memory, an error in the watch hub (``NotifyError``) or in a range that o
 """
 
 from collections.abc import Callable, Generator, Sequence
-from typing import Any, Final, Protocol, TypeVar, final
+from typing import Any, Final, Protocol, final
 
 from kvorum import errors
 from kvorum.base.pieces import Keep, Piece, joined, keep_in_memory
@@ -59,8 +59,6 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.write import WriteTxn
 from kvorum.storage.v2.event import V2Event
 from kvorum.telemetry.logging import Logger
-
-T = TypeVar("T")
 
 STEPS_AT_ONCE: Final = 4
 """Steps of a request that run without a pause: about 2,000 keys, or 16 MB of large values."""
@@ -193,7 +191,7 @@ class LongRequest:
 
     __slots__ = ("_applier", "_number", "_result_of", "_returned", "_steps")
 
-    def __init__(
+    def __init__[T](
         self, applier: Applier, number: int, steps: Steps[T], result_of: Callable[[T], Result]
     ) -> None:
         self._applier: Final = applier
@@ -343,7 +341,9 @@ class Applier:
         if refusal is not None:
             raise refusal
 
-    def _start(self, number: int, steps: Steps[T], result_of: Callable[[T], Result]) -> Result | LongRequest:
+    def _start[T](
+        self, number: int, steps: Steps[T], result_of: Callable[[T], Result]
+    ) -> Result | LongRequest:
         """Run the first steps. Returns the result if there are no more."""
         request = LongRequest(self, number, steps, result_of)
         for _ in range(STEPS_AT_ONCE):

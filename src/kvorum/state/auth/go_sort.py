@@ -7,10 +7,9 @@ parameters. Members of etcd that were built with Go before 1.19 use another one,
 """
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
-T = TypeVar("T")
-Pair = tuple[bytes, T]
+type Pair[T] = tuple[bytes, T]
 """A key and an element."""
 
 STABLE_FROM: Final = 50

@@ -12,7 +12,7 @@ their permissions at ``revision``, and ``_by_roles`` has the same permissions by
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum import errors
 from kvorum.base.keyset import KeySet
@@ -72,9 +72,6 @@ class UserPermissions:
         self.writable: Final = Coverage(writable)
         self.trees: Final[dict[tuple[tuple[int, int], str | None], SearchTree]] = {}
         """For reversed ranges, by the kinds of permissions and the cluster version."""
-
-
-R = TypeVar("R", User, Role)
 
 
 @final

@@ -10,7 +10,7 @@ becomes the old one, and each change moves some of its valid entries into a new 
 """
 
 from heapq import heappop, heappush, heapreplace
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum.base.keyset import name_of
 
@@ -18,7 +18,6 @@ MAX_RENEWED_LEASES_PER_SEARCH: Final = 10_000
 """Renewed leases that one search for expired leases may come across: some 5 ms. Renewing a lease leaves its
 old deadline in the queue."""
 
-Name = TypeVar("Name", int, bytes)
 
 _FEW: Final = 64
 """This many stale entries are always tolerated."""

@@ -9,9 +9,7 @@ one; ``height`` and ``farthest`` are those of the subtree.
 """
 
 from collections.abc import Iterator
-from typing import TypeVar, final
-
-T = TypeVar("T")
+from typing import final
 
 
 @final

@@ -12,12 +12,10 @@ prefixes.
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum.base.key_range import prefix_end
 from kvorum.state.watch.intervals import IntervalTree
-
-T = TypeVar("T")
 
 MAX_PREFIX_LENGTHS: Final = 32
 """Lookups per put at most; together they cost about as much as a search in a tree of a million."""

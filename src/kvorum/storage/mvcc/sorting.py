@@ -13,12 +13,10 @@ from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterator
 from itertools import chain, groupby
 from operator import itemgetter
-from typing import Any, Final, TypeVar, final
+from typing import Any, Final, final
 
 from kvorum.runtime import garbage
 from kvorum.storage.mvcc.keyvalue import key_of
-
-Item = TypeVar("Item")
 
 RUN_SIZE: Final = 4096
 """The number of key-values sorted at once, which takes 2 ms."""

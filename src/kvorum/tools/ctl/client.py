@@ -8,7 +8,7 @@ import asyncio
 import time
 from collections.abc import Coroutine, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from google.protobuf.message import Message
 
@@ -35,8 +35,6 @@ if TYPE_CHECKING:
     from kvorum.diagnosis.members import LocatedMember
     from kvorum.tools.ctl.watch import ResponseWatch
 
-R = TypeVar("R", bound=Message)
-T = TypeVar("T")
 
 _SHORTEST_KEEPALIVE_SECONDS: Final = 10.0
 """Members close connections whose PINGs are less than 5 s apart."""
@@ -171,11 +169,13 @@ class Client:
         located = self.run(locate(self.for_recipes(), settings.addresses, has_tls=has_tls))
         return [one for one in located if one.member.name]
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Return the result of a coroutine that makes calls. Raises CallError."""
         return _run(self._portal, coroutine)
 
-    def call(self, method: str, request: Message, response: type[R], endpoint: str | None = None) -> R:
+    def call[R: Message](
+        self, method: str, request: Message, response: type[R], endpoint: str | None = None
+    ) -> R:
         """Make a unary call.
 
         Args:
@@ -190,7 +190,7 @@ class Client:
         self._check_size(request)
         return _run(self._portal, self._call(method, request, response, endpoint))
 
-    def stream(
+    def stream[R: Message](
         self,
         method: str,
         request: Message,
@@ -250,7 +250,9 @@ class Client:
         reasons = [*self._malformed, *([problems] if problems else [])]
         return f" ({', '.join(reasons)})" if reasons else ""
 
-    async def _call(self, method: str, request: Message, response: type[R], endpoint: str | None) -> R:
+    async def _call[R: Message](
+        self, method: str, request: Message, response: type[R], endpoint: str | None
+    ) -> R:
         await self._login()
         url = None if endpoint is None else self._url(endpoint)
         repeatable = url is None and method in _READS

@@ -8,7 +8,7 @@ import os
 import sys
 from collections.abc import Iterable
 from functools import cached_property
-from typing import TYPE_CHECKING, BinaryIO, Final, TypeVar, final
+from typing import TYPE_CHECKING, BinaryIO, Final, final
 
 from kvorum.tools.cli.terminal import harmless, harmless_text, is_terminal
 from kvorum.tools.ctl.passwords import Passwords
@@ -20,8 +20,6 @@ if TYPE_CHECKING:  # ``version`` and the help need neither messages nor connecti
     from kvorum.proto import rpc_pb2 as pb
     from kvorum.tools.ctl.client import Client, ResponseStream
     from kvorum.tools.ctl.printers import Printer
-
-R = TypeVar("R", bound="Message")
 
 
 @final
@@ -129,7 +127,9 @@ class Session:
             raise self.printer.unsupported()
         return self.printer.format
 
-    def call(self, method: str, request: Message, response: type[R], endpoint: str | None = None) -> R:
+    def call[R: Message](
+        self, method: str, request: Message, response: type[R], endpoint: str | None = None
+    ) -> R:
         """Make a unary call; see `Client.call`."""
         _ = self.printer  # report an unknown format before making the call
         return self.client.call(method, request, response, endpoint)
@@ -140,7 +140,7 @@ class Session:
 
         return self.call("KV/Range", request, pb.RangeResponse)
 
-    def stream(self, method: str, request: Message, response: type[R]) -> ResponseStream[R]:
+    def stream[R: Message](self, method: str, request: Message, response: type[R]) -> ResponseStream[R]:
         """Send one request for a stream that must end within ``--command-timeout``."""
         _ = self.printer
         seconds = self.settings.command_timeout.seconds

@@ -4,11 +4,9 @@ import asyncio
 import random
 from collections.abc import Callable, Sequence
 from math import inf
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum.archive.errors import ArchiveError
-
-T = TypeVar("T")
 
 REFUSALS: Final = ("put", "blocks", "list", "delete")
 """The kinds of request that the store can refuse. ``blocks`` are the uploads of snapshots."""
@@ -39,7 +37,7 @@ class SimulatedStore:
         """The size of all files."""
         return sum(map(len, self.files.values()))
 
-    async def beside_loop(self, call: Callable[[], T]) -> T:
+    async def beside_loop[T](self, call: Callable[[], T]) -> T:
         """Run a member's call. The member may die before the store gets it, or before the response."""
         await asyncio.sleep(self.request_seconds * self._dice.random())
         result = call()

@@ -3,7 +3,7 @@
 import asyncio
 import contextvars
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVarTuple, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.runtime.out_of_memory import has_ended_callback
 from kvorum.sim.platform.loop import SimulatedLoop
@@ -12,8 +12,6 @@ from tests.sim.storms.faults.memory import is_injected
 
 if TYPE_CHECKING:
     from tests.sim.storms.member import StormMember
-
-Ts = TypeVarTuple("Ts")
 
 
 @final
@@ -35,7 +33,7 @@ class StormProcess(Process):
         self.busy_seconds = 0.0
         """How much longer each turn takes at the moment, as if the member had other work."""
 
-    def call_later(
+    def call_later[*Ts](
         self,
         delay: float,
         callback: Callable[[*Ts], object],

@@ -6,7 +6,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from zlib import crc32
 
 from kvorum.client import AsyncClient, EtcdError, Put, prefix
@@ -14,7 +14,6 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.system.search.power.ledger import TRANSACTION_GROUPS, Ledger, Stored, group_keys
 from tests.system.search.power.machine import Machine, Trial
 
-T = TypeVar("T")
 Step = Callable[[AsyncClient, Machine], Awaitable[None]]
 
 CALL_ERRORS = (EtcdError, OSError, ValueError)
@@ -63,7 +62,7 @@ class Site:
         goal = self.ledger.writes + writes
         await self.until(lambda: self.ledger.writes >= goal, seconds)
 
-    async def patiently(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def patiently[T](self, call: Callable[[], Awaitable[T]]) -> T:
         """Retry a call until it succeeds."""
         deadline = time.monotonic() + SERVICE_SECONDS
         while True:

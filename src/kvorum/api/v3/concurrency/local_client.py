@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager
 from copy import copy
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum import errors
 from kvorum.api.gate import Gate
@@ -47,8 +47,6 @@ from kvorum.state.apply.decode import txn_of
 from kvorum.state.apply.operations import RangeOp
 from kvorum.state.apply.quick_decode import read_txn
 from kvorum.state.auth.identity import Identity
-
-T = TypeVar("T")
 
 SESSION_TTL_SECONDS: Final = 60
 """TTL of the lease that a call gets if it names none (etcd ``concurrency/session.go``)."""
@@ -165,7 +163,9 @@ class LocalClient:
             raise result.error
         return result
 
-    async def _answer(self, call: UnaryCall | StreamCall, ask: Callable[[Callable[[T], None]], object]) -> T:
+    async def _answer[T](
+        self, call: UnaryCall | StreamCall, ask: Callable[[Callable[[T], None]], object]
+    ) -> T:
         """Pass a callback to ``ask``, and return what the callback is called with."""
         answered: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         ask(

@@ -7,13 +7,13 @@ from typing import final
 from kvorum.client.errors import EtcdError
 from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
-from kvorum.client.recipes.cached import AsyncCached, AsyncChanges, T
+from kvorum.client.recipes.cached import AsyncCached, AsyncChanges
 from kvorum.client.threads.portal import Blocking
 
 
 @final
 @guarded
-class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
+class Cached[T](Blocking[AsyncCached[T]], Mapping[str, T]):
     """The keys under a prefix, as a mapping in memory that follows the store.
 
         with client.cached("config/", json.loads) as config:

@@ -23,7 +23,7 @@ import re
 import weakref
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar, final
+from typing import TYPE_CHECKING, Final, NamedTuple, final
 
 from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError, NoSpaceError, RequestTooLargeError
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
     from kvorum.client.transport.session import ClientSession
 
-T = TypeVar("T")
 ORDER: Final = "[0-9a-f]{8}-[0-9a-f]{16}-[0-9a-f]{8}"
 CLAIM: Final = b"/claim"
 _HASH_DIGITS: Final = 32
@@ -235,7 +234,7 @@ class Tickets:
             writes.append(Put(key, "", id_lease) if id_lease else Delete(key))
         return writes
 
-    async def end(
+    async def end[T](
         self, client: AsyncClient, tickets: Sequence[Ticket], write: Callable[[int], Awaitable[T]]
     ) -> T:
         """Call ``write`` with the lease for ``ending``. It is 0 in a full store, which accepts no put."""

@@ -53,8 +53,8 @@ async def plan_delete(call: PageCall) -> AsyncGenerator[Answer]:
     async for (start, end), found in selection.slices():
         key_bytes = sum(len(kv.key) for kv in found)
         cost = [1, len(found), key_bytes + sum(len(kv.value) for kv in found), key_bytes]
-        used = list(map(int.__add__, used, cost))
-        if rows and any(map(int.__gt__, used, most)):
+        used = list(map(int.__add__, used, cost, strict=True))
+        if rows and any(map(int.__gt__, used, most, strict=True)):
             yield {"rows": rows, "ranges": ranges, "revision": selection.revision}
             used, rows, ranges = cost, [], []
         rows += [{"kind": DELETE, "key": kv.key} | _before(kv) for kv in found]

@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import datetime
 from functools import cached_property
 from ipaddress import ip_address
-from typing import Any, Final, TypeVar, cast, final
+from typing import Any, Final, cast, final
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -34,7 +34,6 @@ _NEVER_CRITICAL: Final = (
 )  # fmt: skip
 _ED25519: Final = x509.SignatureAlgorithmOID.ED25519
 _VERSION_TAG: Final = 0xA0
-_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 
 
 @final
@@ -87,9 +86,9 @@ class ChainLink:
             content_of(fields(one)[1]).decode("latin-1") for part in parts for one in fields(part)
         )
 
-    def extension(self, kind: type[_Extension]) -> _Extension | None:
+    def extension[Extension: x509.ExtensionType](self, kind: type[Extension]) -> Extension | None:
         """Return the extension of this class, or None."""
-        return cast("_Extension | None", self.extensions.get(kind.oid))
+        return cast("Extension | None", self.extensions.get(kind.oid))
 
     @cached_property
     def extensions(self) -> dict[x509.ObjectIdentifier, Any]:

@@ -6,9 +6,7 @@ Source of behaviour: etcdctl ``command/ep_command.go``.
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar
-
-from google.protobuf.message import Message
+from typing import Final
 
 from kvorum.base.duration import Duration
 from kvorum.client.transport.clusters import MIXED_CLUSTERS
@@ -22,8 +20,6 @@ from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.printers import Health
 from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import Settings
-
-R = TypeVar("R", bound=Message)
 
 _ALARMS: Final = {pb.NOSPACE: "NOSPACE ", pb.CORRUPT: "CORRUPT "}
 _AT_ONCE: Final = 16

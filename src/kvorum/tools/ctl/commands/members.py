@@ -4,7 +4,7 @@ Source of behaviour: etcdctl ``command/member_command.go``, ``move_leader_comman
 """
 
 import time
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import Message
 
@@ -20,8 +20,6 @@ from kvorum.tools.ctl.commands.endpoints import member_list
 from kvorum.tools.ctl.commands.keys import Params, Words, consistency_option, is_serializable
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
-
-R = TypeVar("R", bound=Message)
 
 _PROMOTION_RETRY_SECONDS: Final = 1.0
 

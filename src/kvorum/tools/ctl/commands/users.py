@@ -7,7 +7,7 @@ Source of behaviour: etcdctl ``command/user_command.go``, ``role_command.go``, `
 import secrets
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import Message
 
@@ -21,8 +21,6 @@ from kvorum.tools.ctl.client import Client
 from kvorum.tools.ctl.commands.keys import Params, Words, refuse_empty_prefix
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
-
-R = TypeVar("R", bound=Message)
 
 _ROOT: Final = "root"
 _V2_STAYS_OPEN: Final = (

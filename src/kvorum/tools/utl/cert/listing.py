@@ -57,7 +57,7 @@ def print_list(paths: Sequence[Path], form: str) -> None:
     else:
         widths = [max(map(len, column)) for column in zip(*texts, strict=True)]
         for cells in texts:
-            print("  ".join(map(str.ljust, cells, widths)).rstrip())
+            print("  ".join(map(str.ljust, cells, widths, strict=False)).rstrip())
 
 
 def _status(certificate: ChainLink) -> str:

@@ -19,7 +19,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from kvorum.net.tls.der import BIT_STRING, EXTENSIONS_TAG, SEQUENCE, fields, filled
 from kvorum.net.tls.trust.chain_link import ChainLink
 
-type PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
+PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
 type _Extensions = list[tuple[x509.ExtensionType, bool]]
 """Extensions, and whether each is critical."""
 

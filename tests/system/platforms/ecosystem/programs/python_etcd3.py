@@ -63,7 +63,7 @@ def _run(installed: Path, store: Store, data: Path) -> Outcome:
         with Client(store.addresses) as client:
             assert client.get("count").text == str(4 * _TURNS)
         owners = (data / "owners").read_text().split()
-        changes = sum(map(str.__ne__, owners, owners[1:]))
+        changes = sum(map(str.__ne__, owners, owners[1:], strict=False))
         sys.stderr.write(f"the lock went from one library to the other {changes} times\n")
         assert changes > 2, "the libraries did not contend"
 

@@ -16,7 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum.base.golang import MAX_INT64, quote
 from kvorum.base.key_range import prefix_end
@@ -38,9 +38,6 @@ from kvorum.tools.ctl.client import Client
 from kvorum.tools.ctl.commands.keys import Params, Words, key_pages
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
-
-Q = TypeVar("Q")
-R = TypeVar("R")
 
 MOST_OPERATIONS: Final = 128
 """The default of ``--max-txn-ops`` of members."""
@@ -217,7 +214,7 @@ class Copy:
     def _send(self, operations: list[pb.RequestOp]) -> pb.TxnResponse:
         return self._destination.call("KV/Txn", pb.TxnRequest(success=operations), pb.TxnResponse)
 
-    def _patiently(self, call: Callable[[Q], R], request: Q) -> R:
+    def _patiently[Q, R](self, call: Callable[[Q], R], request: Q) -> R:
         """Make a call that can be repeated. While the cluster is away, try again."""
         told, deadline = False, time.monotonic() + self._patience_seconds
         while True:

@@ -49,7 +49,7 @@ def _print_table(session: Session, shown: list[SlowRequest]) -> None:
         rows = [[title.upper() for title in titles], *map(_row, shown)]
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         for row in rows:
-            session.printer.line("  ".join(map(str.ljust, row, widths)).rstrip())
+            session.printer.line("  ".join(map(str.ljust, row, widths, strict=False)).rstrip())
 
 
 def _row(request: SlowRequest) -> list[str]:
