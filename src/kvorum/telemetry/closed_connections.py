@@ -29,7 +29,7 @@ type Limit = Literal[
     "http_timeout",
 ]  # fmt: skip
 
-CLOSED: Final[dict[str, int]] = dict.fromkeys(get_args(Limit), 0)
+CLOSED: Final[dict[str, int]] = dict.fromkeys(get_args(Limit.__value__), 0)
 
 
 def count_closed(limit: Limit) -> None:
