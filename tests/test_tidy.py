@@ -71,28 +71,12 @@ def test_code_that_belongs_in_one_place(rule: rules.OnlyIn) -> None:
     )
 
 
-def test_no_pattern_repeats_a_group_possessively() -> None:
-    """CPython before 3.11.5 continues at the wrong position if the last repetition fails halfway (gh-106052).
-
-    Debian 12 has 3.11.2. Atomic groups, and possessive repeats of one character, are right there.
-    """
+def test_an_error_is_not_taken_for_a_missing_file() -> None:
+    files = [path for path in SOURCE if in_package(path) != "base/presence.py"]
     none_of(
-        f"{name_of(path)}:{line}: {text} (put the repeat into an atomic group)"
-        for path, line, text in matches(r"(?<!\\)(?:\\\\)*\)(?:[*+?]|\{+[\w,]+\}+)\+", PYTHON)
+        f"{name_of(path)}:{line}: {text} (use base/presence.py)"
+        for path, line, text in matches(r"(?<!\bentry)\.(?:exists|is_dir|is_file)\(\)", files)
     )
-
-
-@pytest.mark.parametrize(
-    ("pattern", "places", "instead"),
-    [
-        (r"\bposixpath\.normpath\(", ("",), "base/urls.py"),
-        (r"\basyncio\.timeout(?:_at)?\(", ("client/", "etcd3/"), "runtime/timeouts.py"),  # in users' tasks
-        (r"(?<!\bentry)\.(?:exists|is_dir|is_file)\(\)", ("",), "base/presence.py"),
-    ],
-)
-def test_functions_with_faults_in_some_pythons_are_avoided(pattern, places, instead) -> None:
-    files = [path for path in SOURCE if in_package(path).startswith(places) and in_package(path) != instead]
-    none_of(f"{name_of(path)}:{line}: {text} (use {instead})" for path, line, text in matches(pattern, files))
 
 
 # --- compiled modules --------------------------------------------------------------------------------------

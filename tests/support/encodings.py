@@ -6,7 +6,6 @@ from typing import Final
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from kvorum.proto.descriptors import is_repeated
 from kvorum.proto.wire import delimited, fields, varint
 
 _WITH_LENGTH: Final = (FieldDescriptor.TYPE_BYTES, FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_MESSAGE)
@@ -23,7 +22,7 @@ def unusual_encodings(message: Message) -> Iterator[bytes]:
     if len({number for number, _ in usual}) > 1:  # the sort keeps the order within a repeated field
         yield b"".join(_field(*one) for one in sorted(usual, key=lambda one: -one[0]))
     for number, field in known.items():
-        if is_repeated(field) or number in dict(usual):
+        if field.is_repeated or number in dict(usual):
             continue
         zero = _field(number, b"" if field.type in _WITH_LENGTH else 0)
         if field.containing_oneof is not None:
@@ -50,7 +49,7 @@ def _unusual_fields(message: Message, field: FieldDescriptor, content: int | byt
         yield _other_value(field) + _field(number, content)  # the last value counts
         return
     inner = getattr(message, field.name)
-    if is_repeated(field):
+    if field.is_repeated:
         inner = next(one for one in inner if one.SerializeToString() == rest)
     else:  # the parts of a message are merged
         yield b"".join(_field(number, _field(*one)) for one in fields(rest)) + _field(number, b"")

@@ -1,6 +1,6 @@
 """Whether a file or a directory exists.
 
-``os.path``, and ``Path`` from Python 3.14 on, ignore every error. A file that the user may not reach, or that
+``os.path`` and ``Path`` ignore every error. A file that the user may not reach, or that
 the disk cannot read, would then count as missing. These functions raise OSError instead.
 """
 

@@ -6,7 +6,6 @@ This module is pure and resolves no names. Source of behaviour: etcd ``client/pk
 ``embed.checkBindURLs``; parse errors have the texts of Go's ``net/url``.
 """
 
-import posixpath
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -162,14 +161,6 @@ def parse_dialled_urls(texts: Iterable[str]) -> tuple[Url, ...]:
         if not url.is_unix and not (url.host and 0 < int(url.port or 0) < 1 << 16):
             raise ValueError(f"URL must have a host, and a port from 1 to 65535: {url}")
     return urls
-
-
-def normal_path(path: str) -> str:
-    """Return ``posixpath.normpath(path)``, which CPython before 3.11.5 ends at the first NUL (gh-106242)."""
-    if "\0" not in path:
-        return posixpath.normpath(path)
-    escaped = path.replace("%", "%1").replace("\0", "%0")
-    return posixpath.normpath(escaped).replace("%0", "\0").replace("%1", "%")
 
 
 def check_syntax(text: str) -> None:

@@ -13,7 +13,6 @@ from kvorum.client.mistakes import NOT_GRANTED
 from kvorum.client.renewals import Grant, clock
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.transport.session import ClientSession
@@ -157,6 +156,6 @@ class AsyncLease:
             if clock() >= until:
                 return False
             with suppress(TimeoutError):
-                async with timeouts.after(max(0.0, min(grant.expires_at, until) - clock())):
+                async with asyncio.timeout(max(0.0, min(grant.expires_at, until) - clock())):
                     await grant.ended.wait()
         return True

@@ -22,7 +22,6 @@ from kvorum.client.threads.portal import has_green_threads
 from kvorum.client.transport.calls import ClientStream
 from kvorum.errors import PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime import timeouts
 from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
@@ -199,7 +198,7 @@ class Renewals:
     async def _wait(self, seconds: float | None) -> bool:
         """Wait for ``wake`` or a new lease, and return whether that has come in time."""
         with suppress(TimeoutError):
-            async with timeouts.after(seconds):
+            async with asyncio.timeout(seconds):
                 await self._changed.wait()
         return self._changed.is_set()
 

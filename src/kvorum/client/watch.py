@@ -41,7 +41,6 @@ from kvorum.errors import (
 )
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.transport.session import ClientSession
@@ -266,7 +265,7 @@ class AsyncWatch:
             await self._wait_begun(is_block=False)
         start = self._cursor.next
         try:
-            async with timeouts.after(seconds) as waiting:
+            async with asyncio.timeout(seconds) as waiting:
                 while not self._events and not self._phase.is_closed and self._cursor.next == start:
                     if self._progress.answers > answers:
                         break
@@ -355,7 +354,7 @@ class AsyncWatch:
         if not self._cursor.next:
             self._written = self._session.revision
         try:
-            async with timeouts.after(self._timeout_seconds):
+            async with asyncio.timeout(self._timeout_seconds):
                 while not self._phase.has_begun and not self._phase.is_closed:
                     self._events.extend(await self._receive())
                 if 0 < self._cursor.next <= self._written and not self._phase.is_closed:

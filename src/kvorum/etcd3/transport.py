@@ -26,7 +26,6 @@ from kvorum.etcd3.exceptions import RpcError, rpc_error
 from kvorum.etcd3.options import ChannelOptions
 from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime import timeouts
 
 type Metadata = Sequence[tuple[str, str]]
 
@@ -248,7 +247,7 @@ async def _first_response(
     MORE_FIELDS.set(fields)
     call, retries = None, 0
     try:
-        async with timeouts.after(timeout_seconds):
+        async with asyncio.timeout(timeout_seconds):
             while True:
                 call = await session.stream(method, timeout_seconds)
                 call.write(request)
@@ -418,7 +417,7 @@ class Responses[T]:
             self._call, message = await self._first()
             return message
         try:
-            async with timeouts.after(self._deadline and self._deadline - time.monotonic()):
+            async with asyncio.timeout(self._deadline and self._deadline - time.monotonic()):
                 return await self._call.read()
         except TimeoutError:
             self._call.cancel()

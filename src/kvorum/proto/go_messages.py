@@ -11,7 +11,6 @@ from typing import Any, Final
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError, Message
 
-from kvorum.proto.descriptors import is_repeated
 from kvorum.proto.wire import delimited, read_varint, varint
 
 _VARINT: Final = 0
@@ -72,4 +71,4 @@ def _has_wire_type(field: Any, wire_type: int) -> bool:
     """Return whether a field may have a wire type. etcd's requests have no numbers of fixed size."""
     if field.type in _WITH_LENGTH:
         return wire_type == _DELIMITED
-    return wire_type == _VARINT or (wire_type == _DELIMITED and is_repeated(field))
+    return wire_type == _VARINT or (wire_type == _DELIMITED and field.is_repeated)

@@ -10,8 +10,7 @@ from typing import Any, Final
 from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import Message
-
-from kvorum.proto.descriptors import message_class
+from google.protobuf.message_factory import GetMessageClass
 
 _POOL: Final = DescriptorPool()
 _CLASSES: Final[dict[str, type[Message]]] = {}
@@ -43,7 +42,7 @@ def with_bytes(kind: type[Message]) -> Any:
     name = kind.DESCRIPTOR.full_name
     if name not in _CLASSES:
         _add(kind.DESCRIPTOR.file)
-        _CLASSES[name] = message_class(_POOL.FindMessageTypeByName(name))
+        _CLASSES[name] = GetMessageClass(_POOL.FindMessageTypeByName(name))
     return _CLASSES[name]
 
 

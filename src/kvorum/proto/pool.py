@@ -12,8 +12,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.internal import api_implementation
 from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message import DecodeError
-
-from kvorum.proto.descriptors import message_class
+from google.protobuf.message_factory import GetMessageClass
 
 POOL: Final = DescriptorPool()
 
@@ -25,7 +24,7 @@ def define(module: dict[str, Any], serialized: bytes) -> FileDescriptor:
         module[enum.name] = EnumTypeWrapper(enum)
         module.update({value.name: value.number for value in enum.values})
     for kind in file.message_types_by_name.values():
-        module[kind.name] = made = message_class(kind)
+        module[kind.name] = made = GetMessageClass(kind)
         made.__module__ = module["__name__"]
         if api_implementation.Type() == "python":
             _raise_only_decode_errors(made)

@@ -22,7 +22,6 @@ from kvorum.proto.go_strings import text, with_bytes
 from kvorum.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from kvorum.proto.rpc_pb2 import AuthenticateResponse, AuthUserDeleteRequest
 from kvorum.raft.types import ENTRY_NORMAL, Entry
-from kvorum.runtime import timeouts
 from kvorum.runtime.callbacks import settle
 from kvorum.server import requests
 from kvorum.server.auth import Auth
@@ -79,7 +78,7 @@ class VitalLogins:
             await self._reader.catch_up()
         elif not self._auth.tokens.is_logged and self._has_changes():
             with suppress(TimeoutError):
-                async with timeouts.after(OTHER_CHANGES_SECONDS):
+                async with asyncio.timeout(OTHER_CHANGES_SECONDS):
                     await self._reader.catch_up()
 
     async def issue_token(self, name: str) -> bytes:

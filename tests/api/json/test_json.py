@@ -10,13 +10,13 @@ import pytest
 from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
 
 from kvorum.api.json import to_json
 from kvorum.api.json.from_json import JsonError, ObjectSplitter, first_value, parse
 from kvorum.api.json.handlers import ROUTES
 from kvorum.base import limits
 from kvorum.proto import rpc_pb2
-from kvorum.proto.descriptors import is_repeated, message_class
 from kvorum.proto.pool import POOL
 
 METHODS = [
@@ -44,14 +44,14 @@ def fill(message: Message, chance: random.Random, depth: int = 0) -> None:
     for field in message.DESCRIPTOR.fields:
         if chance.random() < 0.5 or (field.message_type and depth > 3):
             continue
-        for _ in range(chance.randrange(4) if is_repeated(field) else 1):
+        for _ in range(chance.randrange(4) if field.is_repeated else 1):
             if field.message_type:
                 target = getattr(message, field.name)
-                inner = target.add() if is_repeated(field) else target
-                if not is_repeated(field):
+                inner = target.add() if field.is_repeated else target
+                if not field.is_repeated:
                     inner.SetInParent()
                 fill(inner, chance, depth + 1)
-            elif is_repeated(field):
+            elif field.is_repeated:
                 getattr(message, field.name).append(random_value(field, chance))
             else:
                 setattr(message, field.name, random_value(field, chance))
@@ -69,7 +69,7 @@ def test_every_message_is_written_and_read_like_protobuf(monkeypatch: pytest.Mon
     chance = random.Random(5)
     for _ in range(20):
         for kind in {kind for method in METHODS for kind in (method.input_type, method.output_type)}:
-            message = message_class(kind)()
+            message = GetMessageClass(kind)()
             fill(message, chance)
             data = message.SerializeToString()
             expected = json_format.MessageToDict(message, preserving_proto_field_name=True)

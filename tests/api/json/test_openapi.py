@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 from google.protobuf import json_format
+from google.protobuf.message_factory import GetMessageClass
 
 from kvorum.api.json import to_json
 from kvorum.api.json.handlers import ROUTES
 from kvorum.base.steps import finish
-from kvorum.proto.descriptors import message_class
 from kvorum.proto.pool import POOL
 from tests.api.json.test_gateway import ask, b64
 from tests.support.process import Member, kvorum
@@ -99,7 +99,7 @@ def test_every_method_is_described_as_protobuf_defines_it(described: Any) -> Non
                     (method.output_type, answer),
                 ):
                     for example in examples(described, schema):
-                        message = json_format.ParseDict(example, message_class(kind)())
+                        message = json_format.ParseDict(example, GetMessageClass(kind)())
                         pieces: list[bytes] = []
                         finish(to_json.write(kind, message.SerializeToString(), pieces))
                         assert json.loads(b"".join(pieces)) == example, kind.full_name

@@ -6,6 +6,7 @@ import grpc
 import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message_factory import GetMessageClass
 
 from kvorum.net.grpc.health import HealthService
 from kvorum.net.grpc.reflection import ReflectionService
@@ -14,7 +15,6 @@ from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import grpc_reflection_v1_pb2 as v1
 from kvorum.proto import grpc_reflection_v1alpha_pb2 as v1alpha
 from kvorum.proto import rpc_pb2
-from kvorum.proto.descriptors import message_class
 from tests.net.http1.serving import Serving, serving
 
 KV = "etcdserverpb.KV"
@@ -89,7 +89,7 @@ def test_messages_can_be_rebuilt_from_the_files(server: Serving, pb: object) -> 
 
     add(RPC_FILE)
     assert not files
-    rebuilt = message_class(pool.FindMessageTypeByName("etcdserverpb.PutRequest"))
+    rebuilt = GetMessageClass(pool.FindMessageTypeByName("etcdserverpb.PutRequest"))
     message = rebuilt(key=b"k", value=b"v", prev_kv=True)
     assert rpc_pb2.PutRequest.FromString(message.SerializeToString()) == rpc_pb2.PutRequest(
         key=b"k", value=b"v", prev_kv=True

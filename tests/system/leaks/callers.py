@@ -10,10 +10,10 @@ from pkgutil import iter_modules
 
 import grpc
 from google.protobuf import json_format
+from google.protobuf.message_factory import GetMessageClass
 
 import kvorum.proto
 from kvorum.api.json.handlers import PREFIX, ROUTES
-from kvorum.proto.descriptors import message_class
 from tests.support.client import Client
 from tests.support.clients import websocket
 
@@ -94,7 +94,7 @@ class Caller:
     def over_grpc(self, path, request, count):
         self.called.add(("gRPC", path))
         responses = self.raw_grpc(path, [request.SerializeToString()], count)
-        return message_class(METHODS[path].output_type).FromString(responses[-1] if responses else b"")
+        return GetMessageClass(METHODS[path].output_type).FromString(responses[-1] if responses else b"")
 
     def over_json(self, path, request, count):
         self._turn += 1
@@ -123,7 +123,7 @@ class Calls:
     def __call__(self, name, count=1, /, **fields):
         """Return the response, or that with the number ``count`` of a stream."""
         (path,) = (path for path in METHODS if path.endswith((f"/{name}", f".{name}")))
-        return self._send(path, message_class(METHODS[path].input_type)(**fields), count)
+        return self._send(path, GetMessageClass(METHODS[path].input_type)(**fields), count)
 
     def refused(self, name, /, **fields):
         try:
@@ -145,6 +145,6 @@ def _parsed(path, text):
     found = json.loads(text)
     if "error" in found or "code" in found:
         raise RefusedError(f"{path}: {found}")
-    response = message_class(METHODS[path].output_type)()
+    response = GetMessageClass(METHODS[path].output_type)()
     with warnings.catch_warnings(action="ignore"):  # Python 3.15 warns of how protobuf decodes Base64
         return json_format.ParseDict(found.get("result", found), response, ignore_unknown_fields=True)

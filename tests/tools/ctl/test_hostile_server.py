@@ -10,10 +10,10 @@ import grpc
 import pytest
 from google.protobuf.descriptor import FieldDescriptor, MethodDescriptor
 from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
 
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, MIN_INT64
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.proto.descriptors import message_class
 from kvorum.proto.pool import POOL
 from kvorum.tools.ctl.table import COMMANDS
 from tests.tools.ctl.conftest import Run
@@ -161,12 +161,12 @@ def test_all_commands_are_tried() -> None:
 
 def least(method: MethodDescriptor) -> bytes:
     """Return the answer with the least numbers."""
-    return filled(message_class(method.output_type)(), 0).SerializeToString()
+    return filled(GetMessageClass(method.output_type)(), 0).SerializeToString()
 
 
 def greatest(method: MethodDescriptor) -> bytes:
     """Return the answer with the greatest numbers."""
-    return filled(message_class(method.output_type)(), 1).SerializeToString()
+    return filled(GetMessageClass(method.output_type)(), 1).SerializeToString()
 
 
 def empty(_: MethodDescriptor) -> bytes:

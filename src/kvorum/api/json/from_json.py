@@ -16,7 +16,6 @@ from google.protobuf.message import Message
 
 from kvorum.base.golang import quote
 from kvorum.base.limits import MAX_REQUEST_ELEMENTS
-from kvorum.proto.descriptors import is_repeated
 
 type _Convert = Callable[[Any], Any]
 
@@ -160,7 +159,7 @@ class _Field:
 
     def __init__(self, field: FieldDescriptor) -> None:
         self.name: Final = field.name
-        self.is_repeated: Final = is_repeated(field)
+        self.is_repeated: Final = field.is_repeated
         self.oneof: Final = field.containing_oneof.name if field.containing_oneof else ""
         self.convert: Final = _converter(field)
 

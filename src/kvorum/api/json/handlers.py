@@ -11,6 +11,7 @@ from typing import Any, Final, final
 
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import DecodeError, Message
+from google.protobuf.message_factory import GetMessageClass
 
 from kvorum import errors
 from kvorum.api.json import openapi, to_json
@@ -27,7 +28,6 @@ from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.proto import rpc_pb2, v3election_pb2, v3lock_pb2
-from kvorum.proto.descriptors import message_class
 from kvorum.proto.pool import POOL
 from kvorum.runtime.piece_reader import PieceReader
 from kvorum.runtime.tasks import checkpoint, lanes
@@ -183,7 +183,7 @@ class JsonGateway:
                 handler = (
                     partial(self._stream, method, path)
                     if streams
-                    else partial(self._unary, method, message_class(method.input_type), path)
+                    else partial(self._unary, method, GetMessageClass(method.input_type), path)
                 )
                 over_websocket = partial(late_import.before, partial(self._websocket, http, method, path))
                 for place in paths.split():

@@ -10,6 +10,7 @@ from functools import cache, lru_cache
 from typing import Any, Final, Protocol, final
 
 from google.protobuf.descriptor import Descriptor, MethodDescriptor
+from google.protobuf.message_factory import GetMessageClass
 
 from kvorum import errors
 from kvorum.api.json import to_json
@@ -20,7 +21,6 @@ from kvorum.net.http1.types import HttpResponse
 from kvorum.net.http2 import frames
 from kvorum.net.http2.client import ClientCall, End
 from kvorum.net.vital import VITAL_METHODS
-from kvorum.proto.descriptors import message_class
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.tasks import checkpoint, lanes
 
@@ -240,7 +240,7 @@ async def _send_objects(body: Body, method: MethodDescriptor, max_bytes: int, se
 
 async def _message_of(method: MethodDescriptor, text: bytes) -> bytes:
     await _turn_for(method, len(text))
-    return parse(message_class(method.input_type), first_value(text)).SerializeToString()
+    return parse(GetMessageClass(method.input_type), first_value(text)).SerializeToString()
 
 
 def _turn_for(method: MethodDescriptor, size: int) -> Awaitable[None]:

@@ -11,7 +11,6 @@ from typing import Any, Final
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor, MethodDescriptor
 
 from kvorum import __version__
-from kvorum.proto.descriptors import is_repeated
 
 PATH: Final = "/openapi.json"
 
@@ -109,4 +108,4 @@ def _reference(kind: Descriptor | EnumDescriptor, schemas: _Json) -> _Json:
 def _field(field: FieldDescriptor, schemas: _Json) -> _Json:
     inner = field.message_type or field.enum_type
     schema = _TYPES[field.type] if inner is None else _reference(inner, schemas)
-    return {"type": "array", "items": schema} if is_repeated(field) else schema
+    return {"type": "array", "items": schema} if field.is_repeated else schema

@@ -13,9 +13,9 @@ from typing import Any, Final, final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import DecodeError, Message
+from google.protobuf.message_factory import GetMessageClass
 
 from kvorum.base.steps import Steps, finish
-from kvorum.proto.descriptors import is_repeated, message_class
 from kvorum.proto.kv_pb2 import Event, KeyValue
 from kvorum.proto.wire import delimited, read_varint, varint
 
@@ -68,7 +68,7 @@ def write_small(kind: Descriptor, data: bytes) -> bytes:
     try:
         return _write_parsed(kind, data)
     except DecodeError:
-        if not any(is_repeated(field) and field.type == field.TYPE_STRING for field in kind.fields):
+        if not any(field.is_repeated and field.type == field.TYPE_STRING for field in kind.fields):
             raise
         pieces: list[bytes] = []  # a list of users or roles, with a name that is not UTF-8
         finish(_write_large(kind, _Input(data), len(data), pieces))
@@ -79,7 +79,7 @@ def _write_parsed(kind: Descriptor, data: bytes) -> bytes:
     return _text(_class_of(kind).FromString(data)).encode()
 
 
-_class_of: Final = cache(message_class)
+_class_of: Final = cache(GetMessageClass)
 _quoted: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
@@ -128,7 +128,7 @@ def _writer(field: FieldDescriptor) -> _ToText:
         to_text = lambda number: names.get(number) or str(number)  # noqa: E731
     else:
         to_text = _quoted
-    return (lambda items: "[" + ",".join(map(to_text, items)) + "]") if is_repeated(field) else to_text
+    return (lambda items: "[" + ",".join(map(to_text, items)) + "]") if field.is_repeated else to_text
 
 
 def _number_text(number: object) -> str:
@@ -223,9 +223,9 @@ def _write_large(kind: Descriptor, source: _Input, size: int, pieces: list[bytes
                 assert field not in begun, "JSON cannot have a field twice"
                 begun.append(field)
                 others = _take_fields(kind, small)
-                name = f'"{field.name}":{"[" * is_repeated(field)}'.encode()
+                name = f'"{field.name}":{"[" * field.is_repeated}'.encode()
                 pieces.append(after + before + (others + b"," if others else b"") + name)
-                before, after = b",", b"]" * is_repeated(field)
+                before, after = b",", b"]" * field.is_repeated
             if number > STEP_BYTES and field.type != FieldDescriptor.TYPE_STRING:
                 yield from _write_long_value(field, source, number, pieces)
             elif field.message_type in _PARSED_TOGETHER:
@@ -249,7 +249,7 @@ def _take_fields(kind: Descriptor, fields: list[bytes]) -> bytes:
 
 def _is_written_in_steps(field: FieldDescriptor, size: int) -> bool:
     has_length = field.message_type is not None or field.type in _STRINGS
-    return has_length and (is_repeated(field) or size > STEP_BYTES)
+    return has_length and (field.is_repeated or size > STEP_BYTES)
 
 
 def _short_value(field: FieldDescriptor, content: bytes) -> bytes:

@@ -3,6 +3,7 @@
 Source of behaviour: etcd 3.4.23 ``v2http/client_auth.go``, ``v2auth/auth.go``.
 """
 
+import posixpath
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
@@ -21,7 +22,6 @@ from kvorum.api.v2.responses import (
 )
 from kvorum.api.v2.users import Role, User, auth_error, with_roles_json
 from kvorum.base.steps import Steps
-from kvorum.base.urls import normal_path
 from kvorum.net.http1.forms import FormError, read_form
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
@@ -74,7 +74,7 @@ class AuthHandlers:
         return await self._run_as_root(request, _ONE, self._enable, "", reading_is_free=True)
 
     async def _route(self, request: HttpRequest, every: Operation, one: Operation) -> HttpResponse:
-        pieces = normal_path(request.path[len(PREFIX) :]).split("/")
+        pieces = posixpath.normpath(request.path[len(PREFIX) :]).split("/")
         if len(pieces) == 2:
             return await self._run_as_root(request, _ALL, every, "")
         if len(pieces) != 3:

@@ -19,9 +19,9 @@ _MAX_DEPTH: Final = 10_000
 """Go ``scanner.go``: maxNestingDepth."""
 _MAX_ITEMS: Final = 8 * V2_MAX_PATTERNS_OF_ROLE
 """Each item of a list takes about a microsecond to check. The longest valid request has six full lists."""
-_OPEN_STRING: Final = r'"(?>(?:[^"\\\x00-\x1f]+|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4})*)'
+_OPEN_STRING: Final = r'"(?:[^"\\\x00-\x1f]+|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4})*+'
 _INTEGER: Final = r"-?(?:0|[1-9][0-9]*+)"
-_DECIMAL: Final = _INTEGER + r"(?>(?:\.[0-9]+)?)"
+_DECIMAL: Final = _INTEGER + r"(?:\.[0-9]+)?+"
 _SCALARS: Final = {
     _OPEN_STRING + '"|true|false|null': "",
     _INTEGER + r"\.(?![0-9])": "after decimal point in numeric literal",

@@ -4,10 +4,10 @@ Parameters are taken from the query and the form, for all methods. A parameter t
 method is checked all the same. Source: etcd 3.4.23 ``v2http/client.go`` ``parseKeyRequest``.
 """
 
+import posixpath
 from typing import Final
 
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, GoSyntaxError, parse_bool
-from kvorum.base.urls import normal_path
 from kvorum.net.http1.forms import Form, FormError, read_form
 from kvorum.net.http1.types import HttpRequest
 from kvorum.storage.v2.errors import (
@@ -61,7 +61,7 @@ def store_path(path: str) -> str:
     """Return the store's path for a URL's path (Go ``path.Join``): with another prefix and no final slash."""
     key = path[len(PREFIX) :]
     if "//" in key or "/." in key:
-        key = normal_path("/" + key.lstrip("/"))
+        key = posixpath.normpath("/" + key.lstrip("/"))
     return STORE_PREFIX + key.rstrip("/")
 
 

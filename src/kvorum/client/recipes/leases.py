@@ -13,7 +13,6 @@ from kvorum.client.recipes.waiting import is_outage, may_pass, now
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -52,7 +51,7 @@ async def revoke(client: AsyncClient, lease: AsyncLease, seconds: float | None =
     renewals.spawn(_retry(client, lease, tried)).add_done_callback(lambda _: tried.set())
     if seconds != 0:
         with suppress(TimeoutError):
-            async with timeouts.after(seconds):
+            async with asyncio.timeout(seconds):
                 await tried.wait()
 
 

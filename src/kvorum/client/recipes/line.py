@@ -26,7 +26,6 @@ from kvorum.client.results import KeyValues, key_values, txn_result
 from kvorum.client.threads import forks
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -213,7 +212,7 @@ class Place:
         self._stop_guard()
         try:
             with suppress(UnavailableError, TimeoutError):
-                async with timeouts.after(self._lease.remaining / 3):  # the key must not expire meanwhile
+                async with asyncio.timeout(self._lease.remaining / 3):  # the key must not expire meanwhile
                     is_lost = is_lost or await self._client.get(self.key) is None
         finally:
             await self.leave()
@@ -236,7 +235,7 @@ class Place:
 
     async def _wait_ended(self, seconds: float) -> None:
         with suppress(TimeoutError):
-            async with timeouts.after(seconds):
+            async with asyncio.timeout(seconds):
                 await self._ended.wait()
 
     async def _watch_key(self, after_seconds: float) -> None:
@@ -254,7 +253,7 @@ class Place:
         wait = Wait(self._client, self.subject, has_worked=True)
         while not self._lease.lost:
             try:
-                async with timeouts.after(self._lease.remaining):
+                async with asyncio.timeout(self._lease.remaining):
                     older = await wait.outlast(self._confirm)
                     if older is not None and len(older) >= self._turns:
                         self._is_deposed = True

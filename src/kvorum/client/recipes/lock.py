@@ -17,7 +17,6 @@ from kvorum.client.recipes.waiting import Wait, checked_wait, shown
 from kvorum.client.results import KeyValues, key_values
 from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
-from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -139,7 +138,7 @@ class AsyncLock:
             text = "a task or thread that has %s asks for it again; the lock is not reentrant, so it waits"
             log_once(self._client, text, place.subject)
         try:
-            async with timeouts.after(seconds):
+            async with asyncio.timeout(seconds):
                 await self._sharing.acquire()
         except TimeoutError:
             if self._place is None:  # the other user of this object may be waiting for an outage to end

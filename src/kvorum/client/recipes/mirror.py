@@ -22,7 +22,6 @@ from kvorum.client.watch import AsyncWatch, Event
 from kvorum.client.watching.current import read_all
 from kvorum.client.watching.progress import keep_current
 from kvorum.errors import CANCELLED
-from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -212,7 +211,7 @@ class Mirror[T]:
         if self._task is not None and (error := self._task.error) is not None:
             raise error.with_traceback(None)
         try:
-            async with timeouts.at(until):
+            async with asyncio.timeout_at(until):
                 await self._news.wait()
         except TimeoutError:
             return False
@@ -291,7 +290,7 @@ class Mirror[T]:
         """Wait shortly for current entries. After a failure, spare the next readers that wait."""
         is_behind = self._is_suspended
         with suppress(TimeoutError, EtcdError):
-            async with timeouts.after(limits.FORK_SECONDS):
+            async with asyncio.timeout(limits.FORK_SECONDS):
                 await self.resume()
                 revision = await self.check(self._client) if self._is_suspended else 0
                 while self.revision < revision or self.in_doubt:

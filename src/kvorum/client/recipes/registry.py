@@ -20,7 +20,6 @@ from kvorum.client.recipes.misuse import check_recipe, warn_if_unused
 from kvorum.client.recipes.waiting import Wait, checked_wait, shown
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.watch import Event
-from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -203,7 +202,7 @@ class AsyncRegistration:
 
         while not self._lease.lost and not is_removed:
             with suppress(TimeoutError):
-                async with timeouts.after(self._lease.remaining):
+                async with asyncio.timeout(self._lease.remaining):
                     found = await wait.outlast(lambda client: client.range(self._key))
                     wait.has_worked = True
                     if not found:
@@ -213,7 +212,7 @@ class AsyncRegistration:
                     await wait.change(self._key, found.revision, wanted=note)
         self._is_listed = False
         with suppress(TimeoutError):
-            async with timeouts.after(self._lease.ttl):  # the next renewal shows whether the lease has ended
+            async with asyncio.timeout(self._lease.ttl):  # the next renewal shows whether the lease has ended
                 await self._lease.wait_lost()
         if not self._lease.lost:
             _LOGGER.warning("another client has deleted %s; the instance stays unlisted", self._subject)

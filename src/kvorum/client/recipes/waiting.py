@@ -30,7 +30,6 @@ from kvorum.client.transport.connection import NO_TLS
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.transport.ends import is_unavailable
 from kvorum.client.watch import Event
-from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -196,7 +195,7 @@ class Wait:
             with suppress(TimeoutError, CompactedError, FutureRevisionError):
                 watch = self._client.watch(keys, start_revision=revision + 1)
                 watch._resumes = False
-                async with timeouts.after(seconds), watch:
+                async with asyncio.timeout(seconds), watch:
                     async for event in watch:
                         if wanted(event):
                             return True

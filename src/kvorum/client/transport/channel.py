@@ -46,7 +46,6 @@ from kvorum.errors import (
     UNAVAILABLE,
 )
 from kvorum.net.http2.client import End
-from kvorum.runtime import timeouts
 from kvorum.runtime.backoff import backoff
 
 _KV: Final = "/etcdserverpb.KV/"
@@ -485,7 +484,7 @@ class MemberPool:
 
     async def _check(self, endpoint: _Endpoint, reconnect: bool) -> None:
         with suppress(TimeoutError):
-            async with timeouts.after(limits.HEALTH_CHECK_SECONDS):
+            async with asyncio.timeout(limits.HEALTH_CHECK_SECONDS):
                 if await self._is_healthy(endpoint, reconnect):
                     endpoint.suspect = endpoint.has_lasting_error = False
                     return

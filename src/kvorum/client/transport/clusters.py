@@ -20,7 +20,6 @@ from kvorum.client.transport.connection import MemberConnection
 from kvorum.client.transport.member_errors import is_lasting
 from kvorum.errors import UNAVAILABLE
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime import timeouts
 
 MIXED_CLUSTERS: Final = "the endpoints belong to different clusters"
 """Begins the text of the error."""
@@ -126,7 +125,7 @@ class ClusterCheck:
     async def _ask(self, connection: MemberConnection) -> None:
         found = None
         with suppress(TimeoutError):
-            async with timeouts.after(limits.CLUSTER_ID_SECONDS):
+            async with asyncio.timeout(limits.CLUSTER_ID_SECONDS):
                 found = await cluster_id_of(connection)
         connection.cluster_id = found
         if found and found != self._accepted:

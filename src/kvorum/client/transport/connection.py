@@ -25,7 +25,6 @@ from kvorum.client.threads.portal import is_too_late_for_threads
 from kvorum.net import forward_proxy, host_names
 from kvorum.net.http2.client import ClientCall, ClientEngine
 from kvorum.net.http2.frames import ACK, HEADER_SIZE, PING, encode_fields, frame
-from kvorum.runtime import timeouts
 
 _USER_AGENT: Final = "kvorum"
 _PING_ANSWER_HEADER: Final = frame(PING, ACK, 0, bytes(8))[:HEADER_SIZE]
@@ -140,7 +139,7 @@ class MemberConnection(asyncio.Protocol):
         """Connect to ``host``, which is one address of the member or a proxy, or to its Unix socket."""
         connection = cls(address, options)
         try:
-            async with timeouts.after(options.connect_seconds):
+            async with asyncio.timeout(options.connect_seconds):
                 context = options.context if address.secured is not False else None
                 if address.secured is not False and options.latest_context is not None:
                     context = await options.latest_context()
@@ -284,7 +283,7 @@ class MemberConnection(asyncio.Protocol):
         if transport is None:
             return
         try:
-            async with timeouts.after(CLOSE_SECONDS):
+            async with asyncio.timeout(CLOSE_SECONDS):
                 await self._closed.wait()
         except TimeoutError:
             transport.abort()

@@ -41,7 +41,6 @@ from kvorum.errors import (
 )
 from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.threads.portal import Portal
@@ -206,7 +205,7 @@ class ClientSession:
         try:
             connection = await trial.reach(None, timeout_seconds)
             with suppress(TimeoutError):
-                async with timeouts.after(timeout_seconds):
+                async with asyncio.timeout(timeout_seconds):
                     found = connection.cluster_id or await cluster_id_of(connection)
             if found is None:
                 raise trial.no_answer()
@@ -398,7 +397,7 @@ class ClientSession:
         lock, now = self._login_locks[channel], asyncio.get_running_loop().time
         deadline = None if timeout_seconds is None else now() + timeout_seconds
         try:
-            async with timeouts.at(deadline):
+            async with asyncio.timeout_at(deadline):
                 await lock.acquire()
         except TimeoutError:
             raise channel.no_login() from None

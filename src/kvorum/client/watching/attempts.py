@@ -9,7 +9,6 @@ from kvorum.client.transport.calls import ClientStream, wait_readable
 from kvorum.client.transport.channel import MemberPool
 from kvorum.client.transport.connection import MemberConnection
 from kvorum.client.transport.slow_read import is_silent
-from kvorum.runtime import timeouts
 
 
 @final
@@ -57,7 +56,7 @@ class WatchAttempts:
                 await wait_readable([*self.streams.values()])
             elif now < self._patient_until:
                 with suppress(TimeoutError):
-                    async with timeouts.at(self._patient_until):
+                    async with asyncio.timeout_at(self._patient_until):
                         await wait_readable([*self.streams.values()])
             elif self._are_silent():
                 self.avoid_members(pool)

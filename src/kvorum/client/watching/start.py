@@ -15,7 +15,6 @@ from kvorum.client.address import Address
 from kvorum.client.errors import error_of
 from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
-from kvorum.runtime import timeouts
 
 _LOGGER: Final = logging.getLogger("kvorum.client.watch_start")
 STARTING: Final[set[WatchStart]] = set()
@@ -96,7 +95,7 @@ async def wait_for_watches(addresses: Sequence[Address], timeout_seconds: float 
     deadline = None if timeout_seconds is None else loop.time() + timeout_seconds
     members = {address._replace(secured=None) for address in addresses}
     try:
-        async with timeouts.at(deadline):
+        async with asyncio.timeout_at(deadline):
             for start in STARTING.copy():
                 if start.loop is loop and start.addresses & members:
                     await start.ended.wait()

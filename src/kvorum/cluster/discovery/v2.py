@@ -24,7 +24,7 @@ from typing import Any, Final, NoReturn, final
 from urllib.parse import quote, urlencode, urlsplit
 
 from kvorum.base.golang import MAX_UINT64
-from kvorum.base.urls import check_syntax, normal_path, parse_cluster
+from kvorum.base.urls import check_syntax, parse_cluster
 from kvorum.cluster.discovery.errors import (
     BadEndpointError,
     BadSizeError,
@@ -108,7 +108,7 @@ class V2Discovery:
         except ValueError as error:
             raise DiscoveryError(str(error)) from None
         self._server: Final = f"{parts.scheme}://{parts.netloc}"
-        self._token: Final = normal_path(f"/{parts.path}").replace("//", "/")
+        self._token: Final = posixpath.normpath(f"/{parts.path}").replace("//", "/")
         self._own_name: Final = hex_id(member_id)
         self._client: Final = client
         self._log: Final = log

@@ -39,7 +39,7 @@ from kvorum.net.http1.client_connection import (
 )
 from kvorum.net.sockets import keep_alive
 from kvorum.net.tls.dial import ClientHandshake, ClientTls, HandshakeError
-from kvorum.runtime import failpoint, timeouts
+from kvorum.runtime import failpoint
 
 PEER_IDLE_CONNECTIONS: Final = 4
 """Kept-alive connections to one address that wait for the next request."""
@@ -323,7 +323,7 @@ class HttpClient:
             is_fresh = connection is None
             if connection is None:
                 dial = self._continue_dialing if may_retry and self._keeps_dialing else self._connect
-                async with timeouts.at(None if until is None else until.when):
+                async with asyncio.timeout_at(None if until is None else until.when):
                     connection = await dial(key)
             connection.set_deadline(until)
             response = Response(self, key, connection)
@@ -338,7 +338,7 @@ class HttpClient:
                 if answer_seconds is None:
                     response.head = await connection.head()
                 else:
-                    async with timeouts.after(answer_seconds):
+                    async with asyncio.timeout(answer_seconds):
                         response.head = await connection.head()
             except OSError:
                 is_broken = connection.failure is not None and not connection.answered
@@ -371,7 +371,7 @@ class HttpClient:
     async def wait_closed(self) -> None:
         """Wait, after ``close``, until the transports are closed."""
         with suppress(TimeoutError):  # aborted transports close in the next turn; do not wait for others
-            async with timeouts.after(limits.PEER_CLOSE_SECONDS):
+            async with asyncio.timeout(limits.PEER_CLOSE_SECONDS):
                 while self._closing:
                     self._closed.clear()
                     await self._closed.wait()
@@ -421,7 +421,7 @@ class HttpClient:
 
     async def _connect(self, key: Url) -> ClientConnection:
         try:
-            async with timeouts.after(self._connect_seconds) as deadline:
+            async with asyncio.timeout(self._connect_seconds) as deadline:
                 connection = await self._dial(key, deadline)
         except TimeoutError as timeout:
             raise NotSentError(f"dial tcp {key.address}: i/o timeout") from timeout
@@ -530,7 +530,7 @@ async def _send(
 ) -> None:
     """Send a long body, no faster than the peer reads. Raises OSError."""
     if not isinstance(body, bytes):
-        async with timeouts.at(None if until is None else until.when):  # the source may hang, too
+        async with asyncio.timeout_at(None if until is None else until.when):  # the source may hang, too
             await _send_pieces(connection, body, size, stall_seconds)
     elif until is None or not until.is_transfer:
         connection.write(body)

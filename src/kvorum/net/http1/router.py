@@ -5,11 +5,11 @@ A path that contains ``//``, ``.`` or ``..`` is redirected to its clean form. ``
 ``/tree/`` if only that exists.
 """
 
+import posixpath
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, final
 from urllib.parse import quote
 
-from kvorum.base.urls import normal_path
 from kvorum.net.calls import Chain, Interceptors
 from kvorum.net.http1.forms import unescape
 from kvorum.net.http1.types import (
@@ -149,7 +149,7 @@ def path_of_absolute(target: str) -> str:
 
 def clean_path(path: str) -> str:
     """Return the path without ``//``, ``.`` and ``..``, keeping a slash at its end (Go's ``cleanPath``)."""
-    clean = normal_path("/" + path.lstrip("/"))
+    clean = posixpath.normpath("/" + path.lstrip("/"))
     return clean + "/" if path.endswith("/") and clean != "/" else clean
 
 

@@ -44,7 +44,6 @@ from kvorum.proxy.limits import (
     PROXY_LEASING_WAIT_SECONDS,
     PROXY_STREAM_RETRY_SECONDS,
 )
-from kvorum.runtime import timeouts
 from kvorum.telemetry.logging import Logger
 
 _TXN: Final = "/etcdserverpb.KV/Txn"
@@ -205,7 +204,7 @@ class LeasedKeys:
         """Revoke a lease, so that others need not wait until it expires."""
         if session.lease:
             try:
-                async with timeouts.after(PROXY_GRACE_SECONDS):
+                async with asyncio.timeout(PROXY_GRACE_SECONDS):
                     await session.revoke()
             except (EtcdError, TimeoutError) as error:
                 self._log.debug("failed to revoke the lease of leased keys", error=str(error))

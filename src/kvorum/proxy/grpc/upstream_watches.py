@@ -18,7 +18,6 @@ from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.upstream import HAS_LEADER, Metadata, Upstream
 from kvorum.proxy.grpc.watch_broadcast import WatchBroadcast
 from kvorum.proxy.limits import PROXY_PROGRESS_SECONDS, PROXY_STREAM_RETRY_SECONDS
-from kvorum.runtime import timeouts
 
 INVALID_ID: Final = -1
 """The watch ID in a refusal, and in the response to a progress request."""
@@ -96,7 +95,7 @@ class UpstreamWatches:
                 self._has_progress.clear()
                 stream.write(_PROGRESS)
                 with suppress(TimeoutError):
-                    async with timeouts.after(PROXY_PROGRESS_SECONDS):
+                    async with asyncio.timeout(PROXY_PROGRESS_SECONDS):
                         await self._has_progress.wait()
 
     async def _run(self) -> None:

@@ -13,7 +13,6 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.text_encoding import CEscape
 
-from kvorum.proto.descriptors import is_repeated
 from kvorum.proto.elements import has_more_elements
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import Compare, PutRequest, RequestOp, TxnRequest
@@ -115,7 +114,7 @@ def _fields(message: Message) -> Iterator[str]:
         if field.full_name in _SIZE_ONLY:
             yield f"{field.name.lower()}_size:{len(content)}"
         elif field.name not in _SECRET:
-            is_list = is_repeated(field)
+            is_list = field.is_repeated
             yield _joined(
                 f"{field.name}:{_text_of_value(field, one)}" for one in (content if is_list else [content])
             )

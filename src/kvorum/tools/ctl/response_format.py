@@ -18,7 +18,6 @@ from google.protobuf.message import Message
 from kvorum.base.golang import quote
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission
-from kvorum.proto.descriptors import is_repeated
 
 WITHOUT_FIELDS: Final = (
     pb.MemberAddResponse,
@@ -163,7 +162,7 @@ def to_plain(message: Message) -> dict[str, Any]:
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
         oneof = field.containing_oneof
-        if is_repeated(field):
+        if field.is_repeated:
             if len(value):
                 plain[field.name] = [_plain(field, item) for item in value]
         elif oneof is not None:

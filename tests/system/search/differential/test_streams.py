@@ -13,9 +13,9 @@ from typing import Final
 import grpc
 import pytest
 from google.protobuf.json_format import MessageToDict, MessageToJson
+from google.protobuf.message_factory import GetMessageClass
 
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.proto.descriptors import message_class
 from kvorum.proto.pool import POOL
 from kvorum.proto.v3election_pb2 import CampaignRequest, LeaderRequest
 from kvorum.proto.v3lock_pb2 import LockRequest
@@ -66,7 +66,7 @@ class GrpcStream:
 
     def __init__(self, users: Users, method: str, metadata, requests, *, stays_open: bool = False) -> None:
         self._requests = SimpleQueue()
-        kind = message_class(POOL.FindMethodByName(method.replace("/", ".")).output_type)
+        kind = GetMessageClass(POOL.FindMethodByName(method.replace("/", ".")).output_type)
         stub = users.anonymous.channel.stream_stream(f"/{method}", response_deserializer=kind.FromString)
         for request in requests:
             self.send(request)

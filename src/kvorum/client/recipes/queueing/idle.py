@@ -19,7 +19,6 @@ from kvorum.client.recipes.queueing.search import Search
 from kvorum.client.recipes.queueing.tickets import Ticket, ranges
 from kvorum.client.recipes.waiting import Wait, is_deletion, now
 from kvorum.client.results import KeyValues
-from kvorum.runtime import timeouts
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -56,7 +55,7 @@ class Stop:
         key = object()  # ``expire`` must not refer to itself, or only the garbage collector frees the task
         end = partial(asyncio.get_running_loop().call_soon_threadsafe, expire)
         try:
-            async with timeouts.after(None) as scope:
+            async with asyncio.timeout(None) as scope:
                 self._waits[key] = end
                 if not self.is_set:
                     yield
