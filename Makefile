@@ -14,8 +14,8 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help run demo install deb wheels artifacts \
 	dev peers check docs proto lock screenshot clean \
 	test test-long test-release test-platforms search test-recorded test-upgrades test-browser-slow \
-	coverage mutations test-compiled test-guides test-portable test-lowest test-types test-browser \
-	test-arm64 test-artifacts test-deb test-debian test-machines test-newest test-pythons test-sanitized test-stress \
+	coverage mutations test-compiled test-guides test-portable test-types test-browser \
+	test-arm64 test-artifacts test-deb test-machines test-sanitized test-stress \
 	slow sim sim-seeds sim-model differential soak power-cuts damage ecosystem test-kubernetes test-helm test-hosts test-network test-windows \
 	bench bench-archive bench-repair bench-scale bench-console
 
@@ -136,7 +136,7 @@ test-long: $(VENV)/.run $(VENV)/.dev ## the other tests that CI runs; twenty min
 test-release: $(VENV)/.run $(VENV)/.dev ## the release check, with fixed seeds; repeats only the stages whose files have changed
 	$(BIN)/python -m tests.release $(SEED:%=--seed %) $(ARGS)
 
-test-platforms: $(VENV)/.run $(VENV)/.dev ## other Pythons and systems, real hosts and the ecosystem, for hours; ARGS='--only test-deb' runs a part
+test-platforms: $(VENV)/.run $(VENV)/.dev ## other systems, real hosts and the ecosystem, for hours; ARGS='--only test-deb' runs a part
 	$(BIN)/python -m tests.release --kind platforms $(SEED:%=--seed %) $(ARGS)
 
 search: $(VENV)/.run $(VENV)/.dev ## look for faults with new seeds for an hour, or for MINUTES=10
@@ -179,68 +179,18 @@ test-portable: $(VENV)/.run $(VENV)/.dev ## the tests that touch the system, wit
 	PYTHONPATH=$(CURDIR)/tests/system/platforms/portable $(PYTEST) $(call again,portable)
 	$(if $(TESTS),,$(PYTEST) -n 0 -m slow tests/system/platforms/portable/test_semaphores.py)
 
-# The packages in dist/lowest are used instead of those in .venv, because PYTHONPATH comes first.
-dist/lowest: pyproject.toml | $(VENV)/.run
+# The compiled package with AddressSanitizer. The checks cause false warnings, hence -w.
+dist/sanitized: $(SOURCE) requirements/compile.lock | $(VENV)/.run
 	rm -rf $@ $@.new
-	$(PIP) install --no-warn-conflicts --target $@.new $$($(BIN)/python scripts/lowest_versions.py)
-	mv $@.new $@
-
-test-lowest: dist/lowest $(VENV)/.dev ## some tests with the oldest versions of all dependencies that pyproject.toml allows
-	PYTHONPATH=$(CURDIR)/dist/lowest $(PYTEST) $(call again,libraries)
-
-# Make the target an environment like .venv, for the Python $(1), with the pip $(2).
-define environment
-$(1) -m venv --clear --without-pip $(@D)
-$(2) --python $(@D) install --no-compile --require-hashes -r requirements/dev.lock
-$(2) --python $(@D) install --no-deps --no-build-isolation -e .
-endef
-
-# Debian's Python may lack pip, so that of .venv installs.
-dist/debian/.dev: requirements/dev.lock $(VENV)/.run
-	$(call environment,/usr/bin/python3,$(PIP))
-	$(PIP) --python $(@D) install --no-compile --no-warn-conflicts $$($(BIN)/python scripts/lowest_versions.py)
-	touch $@
-
-test-debian: dist/debian/.dev ## the system's Python (3.11.2 on Debian 12), with the oldest dependencies
-	dist/debian/bin/python -m pytest $(WORKERS) $(call again,libraries or pythons)
-
-# Install Python $(2) in the directory $(1). The name of the ABI excludes the free-threaded build.
-conda_python = version=$(2); micromamba create -q -y -p $(1) --override-channels -c conda-forge \
-	python=$$version "python_abi=$$version=*_cp$${version/./}"
-
-# The last version among the classifiers. The pip of .venv may be too old to run on it.
-dist/newest/.dev: RELEASE = $(lastword $(VERSIONS))
-dist/newest/.dev: requirements/dev.lock $(VENV)/.run
-	rm -rf dist/python
-	$(call conda_python,$(CURDIR)/dist/python,$(RELEASE)) pip
-	$(call environment,dist/python/bin/python,dist/python/bin/python -m pip -q --disable-pip-version-check)
-	touch $@
-
-test-newest: dist/newest/.dev ## the newest supported Python, without what only Linux has (needs micromamba)
-	PYTHONPATH=$(CURDIR)/tests/system/platforms/portable dist/newest/bin/python -m pytest $(WORKERS) $(call again,portable or pythons)
-
-# The compiled package for the newest Python, with AddressSanitizer. The checks cause false warnings, hence -w.
-dist/sanitized: NEWEST_PIP := dist/python/bin/python -m pip -q --disable-pip-version-check --python dist/newest
-dist/sanitized: $(SOURCE) requirements/compile.lock dist/newest/.dev
-	rm -rf $@ $@.new
-	$(NEWEST_PIP) install --require-hashes -r requirements/compile.lock
+	$(PIP) install --require-hashes -r requirements/compile.lock
 	CC=gcc CFLAGS='-fsanitize=address -fno-omit-frame-pointer -fno-strict-overflow -w' HATCH_BUILD_HOOK_ENABLE_CUSTOM=1 \
-		$(NEWEST_PIP) wheel --no-deps --no-build-isolation -w $@.new .
+		$(PIP) wheel --no-deps --no-build-isolation -w $@.new .
 	$(BIN)/python -m zipfile -e $@.new/*.whl $@.new
 	rm $@.new/*.whl
 	mv $@.new $@
 
-test-sanitized: dist/sanitized ## AddressSanitizer in real clusters, and mutated inputs for both builds (needs gcc and micromamba); SEED=2 draws others
-	KVORUM_TEST_SEED=$(SEED) dist/newest/bin/python -m pytest -n 2 -m sanitized tests/system/release/sanitized $(ARGS)
-
-VERSIONS = $(shell sed -nE 's/.*Python :: (3\.[0-9]+).*/\1/p' pyproject.toml)
-
-test-pythons: ## the quick tests on each supported version of Python (needs micromamba)
-	for version in $(VERSIONS); do \
-		home=$(CURDIR)/dist/python-$$version; \
-		[[ -x $$home/bin/python ]] || { $(call conda_python,$$home,$$version); } || exit; \
-		make test PYTHON=$$home/bin/python VENV=dist/venv-$$version || exit; \
-	done
+test-sanitized: dist/sanitized $(VENV)/.dev ## AddressSanitizer in real clusters, and mutated inputs for both builds (needs gcc); SEED=2 draws others
+	KVORUM_TEST_SEED=$(SEED) $(BIN)/python -m pytest -n 2 -m sanitized tests/system/release/sanitized $(ARGS)
 
 # basedpyright is pyright with its own Node.js, so it downloads nothing when it runs. It has 280 MB.
 dist/pyright: requirements/types.lock | $(VENV)/.run
@@ -346,7 +296,7 @@ test-deb: $(VENV)/.run $(VENV)/.dev ## the package, its unit and the guides with
 test-artifacts: dist/twine dist/kubernetes $(VENV)/.dev ## the files of make artifacts, also as upgrades of the last release (needs root on Debian 12, debootstrap and make peers)
 	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest --timeout=3600 tests/system/platforms/hosts/test_artifacts.py $(ARGS)
 
-test-machines: $(VENV)/.run $(VENV)/.dev ## make run and make test on bare Debian 12 and 13, with each Python and unusual settings (needs root, debootstrap and micromamba)
+test-machines: $(VENV)/.run $(VENV)/.dev ## make run and make test on bare Debian 12 and 13, with unusual settings (needs root, debootstrap and micromamba)
 	$(BIN)/python -m pytest --timeout=3600 tests/system/platforms/hosts/test_two_commands.py $(ARGS)
 
 test-network: $(VENV)/.run $(VENV)/.dev ## clusters with TLS in network namespaces, with slow links and dropped packets (needs make peers)
@@ -356,14 +306,14 @@ dist/arm64/python: scripts/arm64_python.sh requirements/run.lock $(MOVED) | $(VE
 	rm -rf $(@D)
 	scripts/arm64_python.sh $(BIN)/python $(@D)
 
-test-arm64: dist/arm64/python $(VENV)/.dev ## an emulated ARM64 member among native ones, and the files of both (needs qemu-user on Debian)
+test-arm64: dist/arm64/python $(VENV)/.dev ## an emulated ARM64 member among native ones, and the files of both (needs qemu-user on Debian, and micromamba)
 	CI=true $(BIN)/python -m pytest -m arm64 tests/system/platforms/architectures
 
 # Python for Windows, with the packages that the client and the console need.
 dist/windows: | $(VENV)/.run
 	rm -rf $@ $@.new
-	micromamba create -q -y -p $@.new --platform win-64 -c conda-forge python=3.12
-	$(PIP) install --platform win_amd64 --python-version 3.12 --only-binary=:all: \
+	micromamba create -q -y -p $@.new --platform win-64 -c conda-forge python=3.15
+	$(PIP) install --platform win_amd64 --only-binary=:all: \
 		--target $@.new/Lib/site-packages hpack httptools protobuf
 	mv $@.new $@
 

@@ -121,7 +121,6 @@ node nodejs
 npm npm
 promtool prometheus
 strace strace
-uwsgi_python3 uwsgi-plugin-python3
 wrk wrk
 zsh zsh
 END

@@ -33,7 +33,7 @@ jobs:
       matrix:
         # A job may last six hours, which is too short for all stages together.
         stages:
-          - test-debian test-newest test-pythons test-windows test-long
+          - test-portable test-windows test-long
           - test-arm64 test-deb
           - test-machines
           - test-network test-kubernetes test-helm

@@ -47,8 +47,6 @@ from tests.client.root import enable_root
 from tests.support.process import Member
 from tests.support.waiting import NEVER_SECONDS, wait_until
 
-pytestmark = pytest.mark.libraries
-
 
 def test_put_get_and_delete(client: Client) -> None:
     first = client.put("plain", "1")

@@ -24,8 +24,6 @@ from kvorum.raft.types import (
 from tests.cluster.kit import LOCAL, Machine, member
 from tests.support.examples import examples
 
-pytestmark = pytest.mark.pythons
-
 # --- JSON, as etcd's members write it ---------------------------------------------------------------------
 
 JSONS: Final = (

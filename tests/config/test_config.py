@@ -15,8 +15,6 @@ from kvorum.config.settings import Config, ConfigError, ShadowedVariableError
 from kvorum.config.sources import load
 from kvorum.telemetry.logging import Logger
 
-pytestmark = pytest.mark.libraries
-
 
 class Lines:
     """An output that stores its lines."""

@@ -24,8 +24,6 @@ from kvorum.proto import rpc_pb2
 from kvorum.runtime.scheduler import scheduler_of
 from tests.support.certificates import Authority
 
-pytestmark = pytest.mark.libraries
-
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs/design/private-interfaces.md"
 PRIVATE = re.compile(

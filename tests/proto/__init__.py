@@ -1,3 +1,1 @@
 """The protobuf messages compared with the facts."""
-
-MARKERS = ("libraries",)

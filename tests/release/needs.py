@@ -6,11 +6,10 @@ import shutil
 from tests.support import peers
 
 _FROM_PEERS = {
-    *("chromium", "etcd", "ip", "nft", "nginx", "npm", "tc", "uwsgi_python3"),
+    *("chromium", "etcd", "ip", "nft", "nginx", "npm", "tc"),
     *(peers.ETCD_3_7, peers.HELM, peers.MINIO),
 }
 _PACKAGES = {
-    "/usr/bin/python3": "python3",
     "buildah": "buildah",
     "cc": "build-essential",
     "debootstrap": "debootstrap",

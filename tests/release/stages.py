@@ -53,7 +53,7 @@ RELEASE = (
     Stage("test-compiled", ("ONLY=not long",), (*_PEERS, "cc")),
     Stage("test-guides", needs=(*_CONDA, "cc", "root"), builds_commit=True),
     Stage("test-browser", needs=(*_PEERS, "chromium"), unread=_PROSE),
-    Stage("test-sanitized", needs=("micromamba", "gcc"), unread=_PROSE_BUT_README),
+    Stage("test-sanitized", needs=("gcc",), unread=_PROSE_BUT_README),
     Stage(
         "test-artifacts", needs=(*_CONDA, "root", "debootstrap", "dh", "ip", peers.HELM), builds_commit=True
     ),
@@ -62,20 +62,16 @@ RELEASE = (
 
 PLATFORMS = (
     Stage("peers", unread=_PROSE),
-    Stage("test-debian", needs=(*_PEERS, "/usr/bin/python3")),
-    Stage("test-newest", needs=_CONDA),
-    Stage("test-pythons", needs=_CONDA),
+    Stage("test-portable", needs=_PEERS),
     Stage("test-windows", needs=("wine", "micromamba")),
     Stage("test-long", ("ONLY=not interpreted",), _PEERS, builds_commit=True),
-    Stage("test-arm64", needs=("qemu-aarch64", "apt-get"), unread=_PROSE),
+    Stage("test-arm64", needs=("qemu-aarch64", "apt-get", "micromamba"), unread=_PROSE),
     Stage("test-deb", needs=("root", "debootstrap", "ip")),
     Stage("test-machines", needs=("root", "debootstrap", "ip", "micromamba")),
     Stage("test-network", needs=(*_PEERS, "nft", "tc"), unread=_PROSE),
     Stage("test-kubernetes", needs=_CONDA),
     Stage("test-helm", needs=(*_CONDA, "root", peers.HELM)),
-    Stage(
-        "ecosystem", needs=(*_CONDA, "go", "npm", "mvn", "cargo", "postgres", "nginx", "cc", "uwsgi_python3")
-    ),
+    Stage("ecosystem", needs=(*_CONDA, "go", "npm", "mvn", "cargo", "postgres", "nginx", "cc")),
     Stage(
         "test-hosts",
         needs=(*_CONDA, "root", "buildah", "debootstrap", "qemu-img", "qemu-system-x86_64", "ssh"),

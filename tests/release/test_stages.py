@@ -18,12 +18,6 @@ from tests.system.platforms.hosts.__main__ import PARTS
 from tests.tidy.source import ROOT, name_of
 
 STAGES = *RELEASE, *PLATFORMS, *LONG_RUNS
-RELEASED_STAGES = """
-    peers docs test-types test-compiled test-debian test-newest test-sanitized test-pythons test-windows
-    test-browser test-guides test-long test-stress differential soak power-cuts damage test-arm64 test-deb
-    test-artifacts test-machines test-network test-kubernetes test-helm ecosystem slow test-hosts sim-seeds
-    sim-model
-"""
 
 
 def make(*arguments):
@@ -69,9 +63,8 @@ def test_each_test_runs_once_in_the_gate_or_else_in_a_stage(tmp_path):
         assert "mark.slow" not in (ROOT / file).read_text() or runs(file, ["slow"], named), file
 
 
-def test_each_stage_of_an_earlier_release_can_still_be_named():
-    for name in RELEASED_STAGES.split():
-        assert [stage.target for stage in stages_named([name], "check")] == [name]
+def test_a_stage_is_named_by_its_target_or_its_group():
+    assert [stage.target for stage in stages_named(["test-windows"], "check")] == ["test-windows"]
     assert [stage.target for stage in stages_named(["sim"], "check")] == ["sim-seeds", "sim-model"]
 
 

@@ -27,7 +27,7 @@ from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.process import Member, kvorum
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.libraries]
+pytestmark = pytest.mark.long
 
 WATCH = {"create_request": {"key": b64(b"w")}}
 

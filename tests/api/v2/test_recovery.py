@@ -22,7 +22,7 @@ from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.process import Member, etcd, etcd37, kvorum
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.libraries]
+pytestmark = pytest.mark.long
 
 FLAGS: Final = (*LOOSE, "--snapshot-count=100", "--snapshot-catchup-entries=20")
 BEHIND: Final = 400

@@ -33,7 +33,6 @@ def is_held(client):
     return client._inner._session.renewals.active and not client.lock("held").acquire(wait_seconds=0)
 
 
-@pytest.mark.pythons
 @pytest.mark.parametrize("dropped", ["before enter", "in enter", "in the block", "after the block"])
 def test_a_compiled_caller_that_drops_exit_releases_nothing(client, dropped):
     lock, kept = client.lock("held"), []
@@ -53,7 +52,6 @@ def test_a_compiled_caller_that_drops_exit_releases_nothing(client, dropped):
     lock.release()
 
 
-@pytest.mark.pythons
 def test_a_compiled_caller_can_keep_exit_for_several_blocks(client):
     lock, kept = client.lock("held"), []
     for steps in ([partial(kept.extend, map(getattr, [lock], ["__exit__"], strict=True))], []):
@@ -63,7 +61,6 @@ def test_a_compiled_caller_can_keep_exit_for_several_blocks(client):
         assert not lock.contenders()
 
 
-@pytest.mark.pythons
 def test_a_compiled_caller_that_asks_for_exit_ends_no_subscription_or_client(client):
     events = []
     with client.on_change("flag", events.append) as subscription:
@@ -72,7 +69,6 @@ def test_a_compiled_caller_that_asks_for_exit_ends_no_subscription_or_client(cli
         wait_until(lambda: events, "the event")
 
 
-@pytest.mark.pythons
 def test_a_signal_in_a_loop_releases_the_lock(client):
     """Python 3.13 does not call ``__exit__`` at the end of this loop."""
 

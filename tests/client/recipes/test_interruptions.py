@@ -20,7 +20,6 @@ from tests.support.waiting import wait_until
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.pythons,
     pytest.mark.filterwarnings("ignore:coroutine .* was never awaited"),  # of a call that never began
 ]
 TTL = 3600

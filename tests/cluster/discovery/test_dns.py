@@ -16,7 +16,7 @@ from tests.support.ports import free_port
 from tests.support.process import Member, clean_environment
 from tests.support.servers.dns_server import DnsServer, Zone, unused_address
 
-pytestmark = [pytest.mark.long, pytest.mark.libraries]
+pytestmark = pytest.mark.long
 
 HOSTS: Zone = {"localhost.": {"A": [["127.0.0.1"]]}}
 

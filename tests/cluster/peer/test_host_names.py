@@ -14,8 +14,6 @@ import uvloop
 
 from kvorum.net import host_names
 
-pytestmark = pytest.mark.libraries
-
 
 @pytest.mark.parametrize("make_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
 def test_a_connection_that_is_cancelled_when_it_is_made(

@@ -20,8 +20,6 @@ from tests.net.http1.serving import HOST, Serving, read_all, read_until, serving
 from tests.support import peers
 from tests.support.examples import examples
 
-pytestmark = pytest.mark.libraries
-
 DATE = re.compile(rb"Date: [A-Z][a-z]{2}, \d\d [A-Z][a-z]{2} \d{4} \d\d:\d\d:\d\d GMT\r\n")
 
 

@@ -21,7 +21,7 @@ from tests.support.clients.etcdctl import Etcdctl
 from tests.support.ports import free_port
 from tests.support.process import Member, clean_environment
 
-pytestmark = [pytest.mark.long, pytest.mark.libraries]
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture(scope="module")

@@ -11,8 +11,6 @@ from kvorum.base.steps import finish
 from kvorum.errors import EtcdError
 from kvorum.server.passwords import PasswordHasher, hash_in_steps, hash_now, matches_now
 
-pytestmark = pytest.mark.libraries
-
 GO_HASH: Final = b"$2a$10$XajjQvNhvvRt5GSeFk1xFeyqRrsxkhBkUiQeg0dt.wU1qD4aFDcga"
 """The hash of ``allmine`` by golang.org/x/crypto/bcrypt (its own test vector)."""
 

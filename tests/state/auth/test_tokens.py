@@ -21,8 +21,6 @@ from kvorum.state.auth.jwt_tokens import ERR_VERIFY_ONLY, METHODS, JwtTokens, ma
 from kvorum.state.auth.tokens import NoTokens, SimpleTokens, TokenOptionsError, parse_token_options
 from kvorum.telemetry.logging import Logger
 
-pytestmark = pytest.mark.libraries
-
 # --- simple -----------------------------------------------------------------------------------------------
 
 

@@ -15,8 +15,6 @@ from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import BulkWriter
 from kvorum.storage.mvcc.store import Store
 
-pytestmark = pytest.mark.libraries
-
 
 class Clock:
     def __init__(self) -> None:

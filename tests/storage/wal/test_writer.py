@@ -21,8 +21,6 @@ from kvorum.storage.wal.wal import Wal
 from kvorum.storage.wal.writer import WalWriter
 from tests.storage.wal.logs import METADATA, VOTE, create, entry
 
-pytestmark = pytest.mark.libraries
-
 
 def flush_in_thread(writer: WalWriter, wal: Wal, entries: list[Entry]) -> asyncio.Future[float]:
     loop = asyncio.get_running_loop()

@@ -7,33 +7,15 @@ from pathlib import Path
 
 from tests.system.platforms.ecosystem.tools import call
 
-_WITH_LIBPYTHON = "python=3.14", "python_abi=3.14=*_cp314", "libpython"
-"""The newest Python for which conda-forge has that library."""
 
-
-def installer(*packages: str, python: str = sys.executable) -> Callable[[Path], None]:
+def installer(*packages: str) -> Callable[[Path], None]:
     """Return a function that installs packages from PyPI into an environment in a directory."""
 
     def install(directory: Path) -> None:
         build_once(directory, packages, lambda: build(directory))
 
     def build(directory: Path) -> None:
-        call(python, "-m", "venv", directory)
-        pip_install(directory, *packages)
-
-    return install
-
-
-def libpython_installer(*packages: str) -> Callable[[Path], None]:
-    """Like ``installer``, for a program that embeds Python, and so needs a libpython that ours may lack."""
-
-    def install(directory: Path) -> None:
-        build_once(directory, (*_WITH_LIBPYTHON, *packages), lambda: build(directory))
-
-    def build(directory: Path) -> None:
-        home = directory / "python"
-        call("micromamba", "create", "-qy", "-p", home, "-c", "conda-forge", *_WITH_LIBPYTHON)
-        call(home / "bin/python", "-m", "venv", directory)
+        call(sys.executable, "-m", "venv", directory)
         pip_install(directory, *packages)
 
     return install

@@ -1,8 +1,8 @@
 """``make run`` and ``make test`` on machines that are unlike the developer's: ``make test-machines``.
 
-Each machine is a minimal Debian with Python, make and the certificates for the package index. An unprivileged
-user has the source without ``.git``. A run takes minutes, so each machine differs in many ways at once. Only
-the installations have a network, because the member of ``make run`` needs the ports 2379 and 2380.
+Each machine is a minimal Debian with conda-forge's Python, make and the certificates for the package index.
+An unprivileged user has the source without ``.git``. A run takes minutes, so each machine differs in many
+ways at once. Only the installations have a network, because ``make run`` needs the ports 2379 and 2380.
 """
 
 import os
@@ -27,7 +27,7 @@ ONE_CORE = f"taskset -cp {max(os.sched_getaffinity(0))} $$"
 
 
 class Machine(NamedTuple):
-    """``profile`` runs in the user's shell. ``python`` is a version to use instead of Debian's."""
+    """``profile`` runs in the user's shell."""
 
     system: object
     profile: str
@@ -35,7 +35,6 @@ class Machine(NamedTuple):
     has_ipv6: bool = True
     has_terminal: bool = False
     packages: str = ""
-    python: str = ""
 
 
 MACHINES = {
@@ -51,11 +50,13 @@ MACHINES = {
         has_terminal=True,
         packages="locales",
     ),
-    "python3.12": Machine(build.debian, ONE_CORE, hosts="127.0.0.1 localhost Laptop\n", python="3.12"),
-    "python3.14": Machine(build.debian13, "umask 027; export PYTHON_CPU_COUNT=128 NO_COLOR=1", python="3.14"),
-    "python3.15": Machine(
-        build.debian13, f"umask 000; {ONE_CORE}", packages="curl git procps", python="3.15"
+    "one-core": Machine(
+        build.debian13,
+        f"umask 000; {ONE_CORE}",
+        hosts="127.0.0.1 localhost Laptop\n",
+        packages="curl git procps",
     ),
+    "many-cores": Machine(build.debian, "umask 027; export PYTHON_CPU_COUNT=128 NO_COLOR=1"),
 }
 
 _ENTER = """
@@ -83,19 +84,17 @@ def prepare(machine, root):
         echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
         echo de_DE ISO-8859-1 >/etc/locale.gen
         apt-get update
-        apt-get install -y --no-install-recommends make ca-certificates {machine.packages} \
-          {"" if machine.python else "python3"}
+        apt-get install -y --no-install-recommends make ca-certificates {machine.packages}
         useradd --home-dir /srv/user user; chown -R user: /srv/user
     """
     copy_source(root / "srv/user/kvorum")
     build._inside(root, script)
     build._copy_download_settings(root)  # ca-certificates has replaced one
     (root / "etc/hosts").write_text(machine.hosts)
-    if machine.python:
-        build._run(
-            "micromamba", "create", "-qy", "--always-copy", "--override-channels", "-c", "conda-forge",
-            "-p", root / "opt/python", "--relocate-prefix", "/opt/python", f"python={machine.python}",
-        )  # fmt: skip
+    build._run(
+        "micromamba", "create", "-qy", "--always-copy", "--override-channels", "-c", "conda-forge",
+        "-p", root / "opt/python", "--relocate-prefix", "/opt/python", "python=3.15",
+    )  # fmt: skip
 
 
 def run(machine, root, script, *, is_online=False):
@@ -132,8 +131,8 @@ def test_the_quick_tests_pass_beside_a_member_and_leave_it_alone(name, tmp_path)
     run(machine, root, _SERVE + script)
 
 
-def test_the_quick_tests_pass_with_modules_that_the_newest_python_has_compiled(tmp_path):
-    machine, root = Machine(build.debian13, "", packages="gcc libc6-dev", python="3.15"), tmp_path / "root"
+def test_the_quick_tests_pass_with_compiled_modules(tmp_path):
+    machine, root = Machine(build.debian13, "", packages="gcc libc6-dev"), tmp_path / "root"
     build.make(machine.system)
     prepare(machine, root)
     run(machine, root, "make dist/unpacked install dev", is_online=True)

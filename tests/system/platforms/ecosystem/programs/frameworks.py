@@ -16,17 +16,14 @@ from urllib.request import urlopen
 from kvorum.client import Client, prefix
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
-from tests.system.platforms.ecosystem.environments import installer, libpython_installer
+from tests.system.platforms.ecosystem.environments import installer
 from tests.system.platforms.ecosystem.program import Outcome, Program
 from tests.system.platforms.ecosystem.tools import SOURCES, environment
 
 _PAGE = (SOURCES.parents[3] / "docs/using/frameworks.md").read_text()
 _GUNICORN, _UWSGI = re.findall(r"^```sh\n(.*)\n```$", _PAGE, re.M)
-_DEBIAN = _UWSGI.replace("uwsgi", "uwsgi_python3", 1)
 _HOOKS = "--py-call-uwsgi-fork-hooks"
 _DJANGO, _GEVENT = "django==6.1.4", "gevent==26.9.0"
-_EXTENSIONS = "httptools", "protobuf", "uvloop"
-"""What the client needs in a server that embeds another version of Python than that of .venv."""
 
 
 class Project:
@@ -103,19 +100,6 @@ def _django(command, project):
     assert not re.search("Traceback|start (uWSGI|it) with", project.log.read_text())
 
 
-def _without_threads(project):
-    with project.serving("uwsgi_python3 --master --module wsgi"):
-        log = project.log.read_text()
-        assert ("start uWSGI with --enable-threads" in log) == ("threads support is disabled" in log)
-        assert project.get("greet") == "Hej"
-        project.crash_leader()
-        for greeting in ("Hola", "Salut"):
-            project.etcd.put("config/greeting", greeting)
-            project.idle(2)
-            assert re.fullmatch(rf"{greeting} False|\w+ True", project.get("cached"))
-        wait_until(lambda: project.get("cached") == "Salut False", "a current value")
-
-
 def _forks(command, project):
     """With a queue of connections, a worker that deadlocks would leave the others to respond. So ask each."""
     with project.serving(f"{command} --enable-threads --processes 12 --module busy"):
@@ -159,36 +143,24 @@ def _servers(*commands):
     return {command: partial(_django, command) for command in commands}
 
 
-def _uwsgi(command, *options):
-    program = command.split()[0]
-    return _servers(*(f"{command} {option}" for option in ("", *options))) | {
-        "forks of a busy master": partial(_forks, f"{program} --master"),
-        "forks without a master": partial(_forks, program),
-    }
+_IN_UWSGI = _servers(
+    _UWSGI,
+    _UWSGI.replace(_HOOKS, "--lazy-apps"),
+    _UWSGI.replace(_HOOKS, "--threads 2 --py-call-osafterfork"),
+    _UWSGI.replace(_HOOKS, "--gevent 10 --gevent-early-monkey-patch"),
+) | {
+    "forks of a busy master": partial(_forks, "uwsgi --master"),
+    "forks without a master": partial(_forks, "uwsgi"),
+}
 
 
-def _program(name, packages, checks, needs=(), installer=installer):
+def _program(name, packages, checks, needs=()):
     return Program(name, needs, installer(*packages), partial(_run, checks), packages[0].partition("==")[2])
 
 
 PROGRAMS = [
     _program("Django in gunicorn", ["gunicorn==27.0.1", _DJANGO, _GEVENT], _servers(_GUNICORN)),
-    _program(
-        "Django in uWSGI",
-        ["uwsgi==2.0.31", _DJANGO, _GEVENT, *_EXTENSIONS],
-        _uwsgi(_UWSGI) | _servers(_UWSGI.replace(_HOOKS, "--gevent 10 --gevent-early-monkey-patch")),
-        ["cc", "micromamba"],
-        libpython_installer,
-    ),
-    # It embeds Debian's Python, which is too old for Django 6.
-    _program(
-        "Debian's uWSGI with Django",
-        ["django==5.2.20", *_EXTENSIONS],
-        _uwsgi(_DEBIAN.replace(f" {_HOOKS}", ""), _HOOKS, "--lazy-apps", "--threads 2 --py-call-osafterfork")
-        | {"no threads": _without_threads},
-        ["uwsgi_python3"],
-        partial(installer, python="/usr/bin/python3"),
-    ),
+    _program("Django in uWSGI", ["uwsgi==2.0.31", _DJANGO, _GEVENT], _IN_UWSGI, ["cc"]),
     _program("Celery", ["celery==5.7.0", "numpy==2.6.0"], {"soft time limits": _celery, "spawn": _spawn}),
     _program("Jupyter's ipykernel", ["ipykernel==7.4.0", "numpy==2.6.0"], {"interrupts": _jupyter}),
 ]
