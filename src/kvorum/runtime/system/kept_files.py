@@ -6,7 +6,10 @@ its dependencies into one unnamed file, and holds large extension modules open. 
 and in its children, use the installed file while it is unchanged, and otherwise the kept one.
 
 A child process runs this module before it can import anything of Kvorum, so the module imports only the
-standard library. Python itself and its standard library are not kept.
+standard library at once. Python itself and its standard library are not kept.
+
+A server with its own Python needs no copy. ``deploy/install-service`` gives each of its releases a folder
+that never changes, and deletes it only when no process holds the lock that ``keep`` takes.
 """
 
 import marshal
@@ -18,6 +21,13 @@ from contextlib import ExitStack, suppress
 from importlib import machinery, util
 from types import ModuleType
 from typing import IO, Any, Final, final
+lazy import fcntl
+lazy import tempfile
+lazy from glob import escape, glob
+lazy from importlib.metadata import PathDistribution
+lazy from pathlib import Path
+
+lazy from kvorum.runtime.system.interpreter import is_frozen, module_command, options
 
 PACKAGES: Final = (
     "kvorum", "kvorum__mypyc", "bcrypt", "crc32c", "google._upb", "google.protobuf", "hpack", "httptools",
@@ -96,9 +106,6 @@ class _Release:
 
     def find_distributions(self, context: Any) -> Iterator[Any]:
         """Yield a kept package for ``importlib.metadata``. crc32c reads its version when it is imported."""
-        from importlib.metadata import PathDistribution  # the caller has imported it
-        from pathlib import Path
-
         prefix = os.path.join(self.homes.get(context.name, ""), f"{context.name}-")
         for path in (one for one in self.files if one.startswith(prefix) and one.endswith(_METADATA)):
             found: Any = PathDistribution(Path(path).parent)
@@ -152,11 +159,12 @@ class _ExtensionLoader(machinery.ExtensionFileLoader):
 
 def keep(warn: Callable[..., None] = lambda *_, **__: None) -> None:
     """Keep the files of this release, unless that is done. ``warn`` logs a failure."""
-    from kvorum.runtime.system.interpreter import is_frozen  # imported late: see the module's docstring
-
     if _kept or sys.platform == "win32" or is_frozen() or not os.path.isfile(__file__):
         return
     try:
+        if os.path.exists(lock := os.path.join(sys.prefix, "running.lock")):
+            fcntl.flock(os.open(lock, os.O_RDONLY), fcntl.LOCK_SH)  # held until the process ends
+            return
         try:
             _use(_copy(in_memory=False))
         except OSError:  # the temporary directory is read-only or full
@@ -211,8 +219,6 @@ def _copy(*, in_memory: bool) -> _Release:
 def _unnamed_file(*, in_memory: bool) -> IO[bytes]:
     if in_memory and (create := getattr(os, "memfd_create", None)):
         return open(create("kvorum-release"), "wb", _BUFFER_BYTES)
-    import tempfile  # imported late, because it would delay every child process
-
     # Without ``dir``, tempfile would remember its choice, also for forks that have another environment.
     return tempfile.TemporaryFile("wb", _BUFFER_BYTES, dir=os.environ.get("TMPDIR") or "/tmp")  # noqa: S108
 
@@ -231,8 +237,6 @@ def _files_at(name: str, location: str) -> list[str]:
     """Return the paths of a package's modules, of the console's pages, and of the metadata of crc32c."""
     paths = [location] if os.path.isfile(location) else _files_below(name, location, tuple(SUFFIXES))
     if name == "crc32c":
-        from glob import escape, glob  # imported late, because child processes do not need it
-
         paths += glob(f"{escape(location)}-*{_METADATA}")
     return paths
 
@@ -258,8 +262,6 @@ def python_command(module: str) -> tuple[list[str], list[int]]:
 
     Raises OSError without an interpreter.
     """
-    from kvorum.runtime.system.interpreter import module_command, options  # imported late, as above
-
     if not _kept:
         return module_command(module), []
     (release,) = _kept
