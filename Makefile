@@ -59,6 +59,20 @@ dist/compiled: $(SOURCE) requirements/compile.lock | $(VENV)/.run
 	HATCH_BUILD_HOOK_ENABLE_CUSTOM=1 $(PIP) wheel --no-deps --no-build-isolation -w $@.new .
 	mv $@.new $@
 
+dist/server-tools: requirements/server.lock | $(VENV)/.run
+	rm -rf $@ $@.new
+	$(PIP) install --no-warn-conflicts --require-hashes --target $@.new -r $<
+	mv $@.new $@
+
+# The same, but for the Python of a server, and for any Linux with glibc 2.28.
+dist/server-wheel: $(SOURCE) requirements/compile.lock $(wildcard requirements/conda-*) | dist/server-tools
+	@echo 'Compiling takes several minutes.'
+	scripts/package/server/build.sh wheel $@
+
+dist/server: dist/server-wheel requirements/run.lock scripts/pages/man_pages.py LICENSE NOTICE \
+		$(shell find scripts/package/server deploy -type f ! -name '*.pyc') | dist/server-tools
+	scripts/package/server/build.sh tree $@ dist/server-wheel/*.whl
+
 dist/unpacked: dist/compiled
 	rm -rf $@ $@.new
 	$(BIN)/python -m zipfile -e dist/compiled/*.whl $@.new

@@ -24,6 +24,7 @@ lock dev --extra build --extra dev --extra tracing --extra s3 --extra age pyproj
 beside compile 'mypy[mypyc]' types-protobuf
 beside docs sphinx myst-parser furo
 beside wheels auditwheel patchelf
+beside server py-rattler pyelftools
 beside twine twine 'readme-renderer[md]'
 beside browser playwright axe-playwright-python
 beside types basedpyright
@@ -31,3 +32,6 @@ beside coverage coverage
 beside mutations mutmut
 beside examples fastapi uvicorn flask gunicorn gevent
 beside patroni 'patroni[etcd3]' 'psycopg[binary]'
+
+"$tools/bin/python" -m pip install -q --require-hashes -r requirements/server.lock
+"$tools/bin/python" scripts/package/server/conda_packages.py lock

@@ -171,12 +171,14 @@ def _wants_version(line: CommandLine) -> bool:
 def version_text() -> str:
     """Return the output of ``--version``. The first line is etcd's, because scripts parse it."""
     import platform  # imported late, because a member does not need it
+    import ssl
 
     machine = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
     return (
         f"etcd Version: {ETCD_VERSION}\n"
         f"Kvorum Version: {__version__}\n"
         f"Python Version: {platform.python_implementation()} {platform.python_version()}\n"
+        f"OpenSSL Version: {ssl.OPENSSL_VERSION.removeprefix('OpenSSL ')}\n"
         f"OS/Arch: {platform.system().lower()}/{machine}\n"
         f"Git SHA: {COMMIT or 'unknown'}\n"
         f"Build: {build_kind()}\n"
