@@ -286,21 +286,20 @@ def bases(found: ast.ClassDef) -> str:
 
 def blocking_import(node: ast.Import | ast.ImportFrom) -> str:
     """Return an import, with the blocking classes instead of those for asyncio."""
-    if isinstance(node, ast.ImportFrom) and node.module == "opentelemetry.trace":  # it may not be installed
-        return f"from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    {ast.unparse(node)}"
     if isinstance(node, ast.ImportFrom) and node.module == "kvorum.client.subscription":
         return blocking(ast.unparse(node))
     if isinstance(node, ast.ImportFrom) and node.module and node.module.startswith("kvorum.client."):
         classes = [alias.name for alias in node.names if alias.name.startswith("Async")]
         rest = [alias.name for alias in node.names if not alias.name.startswith("Async")]
+        keyword = "lazy from" if node.is_lazy else "from"
         lines = []
         if classes:
             module_name = node.module.removeprefix("kvorum.client.")
             lines.append(
-                f"from kvorum.client.blocking.{module_name} import {', '.join(map(blocking, classes))}"
+                f"{keyword} kvorum.client.blocking.{module_name} import {', '.join(map(blocking, classes))}"
             )
         if rest:
-            lines.append(f"from {node.module} import {', '.join(rest)}")
+            lines.append(f"{keyword} {node.module} import {', '.join(rest)}")
         return "\n".join(lines)
     return blocking(ast.unparse(node))
 

@@ -15,6 +15,8 @@ from importlib import import_module
 from itertools import takewhile
 from pathlib import Path
 from typing import Final
+lazy import platform
+lazy import ssl
 
 from kvorum import ETCD_VERSION, __version__
 from kvorum.base.golang import quote
@@ -35,6 +37,16 @@ from kvorum.runtime.system.standard_streams import open_standard_streams
 from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import WARN, Logger, capture_standard_logging
 from kvorum.telemetry.redaction import without_credentials, without_secrets
+lazy from kvorum.console import command as console_command
+lazy from kvorum.demo import command as demo_command
+lazy from kvorum.member import check_config
+lazy from kvorum.member.process import ephemeral
+lazy from kvorum.member.process.fork_client import FOLLOWS_PEERS
+lazy from kvorum.member.process.lifecycle import run
+lazy from kvorum.member.start.leftovers import LeftoverError, check_leftovers
+lazy from kvorum.net.connection_limit import raise_descriptor_limit
+lazy from kvorum.proxy import command as proxy_command
+lazy from kvorum.proxy.http import run as run_proxy
 
 USAGE: Final = """Usage:
 
@@ -96,9 +108,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         if arguments[:1] == ["help"]:
             arguments = _help_arguments(arguments[1:])
         if arguments[:1] == ["console"]:
-            from kvorum.console import command  # imported late for a fast --help
-
-            return command.run(arguments[1:])
+            return console_command.run(arguments[1:])
         return _serve(arguments)
     except FlagError as error:
         sys.stderr.write(f"{without_credentials(str(error))}\n")
@@ -121,9 +131,7 @@ def _help_arguments(topic: list[str]) -> list[str]:
 def _run_demo(arguments: list[str]) -> int:
     require_64_bits()
     with suppress(KeyboardInterrupt):  # Ctrl-C may come during the imports
-        from kvorum.demo import command  # imported late for a fast --help
-
-        return command.run(arguments)
+        return demo_command.run(arguments)
     return EXIT_OK
 
 
@@ -134,16 +142,12 @@ def _serve(arguments: list[str]) -> int:
         return EXIT_FAILURE
     if arguments[:1] == ["demo"]:
         return _run_demo(arguments[1:])
-    from kvorum.net.connection_limit import raise_descriptor_limit  # Windows lacks the modules that it needs
-
     early = Logger([FdOutput(2)])  # until the flags that configure the log are parsed
     capture_standard_logging(early)
     handle_signals_like_go()
     raise_descriptor_limit()
     if arguments and arguments[0] in _SUBCOMMANDS:
-        from kvorum.proxy import command  # imported late for a fast --help
-
-        return command.run(arguments)
+        return proxy_command.run(arguments)
     is_ephemeral = _EPHEMERAL in arguments
     if is_ephemeral:
         arguments.remove(_EPHEMERAL)
@@ -158,8 +162,6 @@ def _serve(arguments: list[str]) -> int:
     if line.values.get("check-config"):
         if is_ephemeral:
             raise FlagError("--check-config cannot be used with --ephemeral")
-        from kvorum.member import check_config
-
         return check_config.run(partial(_load, arguments))
     return _start_ephemeral(arguments, early) if is_ephemeral else _start(arguments, early)
 
@@ -170,9 +172,6 @@ def _wants_version(line: CommandLine) -> bool:
 
 def version_text() -> str:
     """Return the output of ``--version``. The first line is etcd's, because scripts parse it."""
-    import platform  # imported late, because a member does not need it
-    import ssl
-
     machine = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
     return (
         f"etcd Version: {ETCD_VERSION}\n"
@@ -198,9 +197,6 @@ def help_text() -> str:
 
 
 def _start_ephemeral(arguments: list[str], early: Logger) -> int:
-    from kvorum.member.process import ephemeral
-    from kvorum.member.process.fork_client import FOLLOWS_PEERS
-
     require_64_bits()
     follows_peers = bool(os.environ.pop(FOLLOWS_PEERS, ""))
     arguments = ephemeral.prepare(arguments, os.environ)
@@ -266,8 +262,6 @@ def _refused(log: Logger, arguments: list[str], error: Exception) -> int:
 
 
 def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Config], None] | None) -> int:
-    from kvorum.member.start.leftovers import LeftoverError, check_leftovers  # Windows cannot import it
-
     if config.is_given("config-file"):
         log.info(
             "loaded server configuration, other configuration command line flags and environment variables"
@@ -302,16 +296,12 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
             "server has been already initialized",
             {"data-dir": config.data_dir, "dir-type": "member" if is_member else "proxy"},
         )
-    # Imported late, so that --help and an invalid flag do not wait for the server's libraries.
     if is_proxy or (config.proxy != "off" and not is_member):
-        from kvorum.proxy.http import run as run_proxy
-
         return run_proxy(config, log)
     require_64_bits()  # --proxy has no effect on the directory of a member
     with garbage.paused():  # imports leave little garbage
         kept_files.keep(log.warn)  # first, so that the imports need not search folders
-        from kvorum.member.process.lifecycle import run
-
+        import_module("kvorum.member.process.lifecycle")  # now, so that its objects are frozen
         if not (config.peer_tls.empty and config.client_tls.empty):
             with suppress(ImportError):  # reported when a certificate is loaded
                 import_module("kvorum.net.tls.trust.verification")
@@ -324,8 +314,6 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
 
 
 def _fall_back(config: Config, full: FullClusterError, log: Logger) -> int:
-    from kvorum.proxy.http import run as run_proxy
-
     log.warn(
         "discovery cluster is full, falling back to proxy",
         {"fallback-proxy": config.discovery_fallback, "error": full},

@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
+lazy from ipaddress import ip_address
 
 from kvorum.base.golang import quote
 from kvorum.base.host_port import join_host_port, split_host_port
@@ -75,10 +76,8 @@ def _is_host_and_port(address: str) -> bool:
 
 def is_ip_address(host: str) -> bool:
     """Return whether ``host`` is an IP address, not a name."""
-    import ipaddress  # imported late, because tools split addresses and do not need it
-
     try:
-        ipaddress.ip_address(host)
+        ip_address(host)
     except ValueError:
         return False
     return True
@@ -90,8 +89,6 @@ UNIX_CLIENT: Final = "@"
 
 def is_loopback(host: str) -> bool:
     """Return whether a name or an IP address always means this machine."""
-    from ipaddress import ip_address  # imported late, as above
-
     host = host.lower().rstrip(".")
     if host == "localhost" or host.endswith(".localhost"):
         return True

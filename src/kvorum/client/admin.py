@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
 from operator import index
-from typing import TYPE_CHECKING, Final, Literal, SupportsIndex, final
+from typing import Final, Literal, SupportsIndex, final
 
 from kvorum.client import limits
 from kvorum.client.errors import AuthenticationError, EtcdError, UnavailableError, error_of
@@ -23,9 +23,7 @@ from kvorum.client.transport.member_errors import is_lasting
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import auth_pb2
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.transport.session import ClientSession
+lazy from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
 _ENDPOINT: Final = re.compile(r":\d+/?$|://|^unixs?:")

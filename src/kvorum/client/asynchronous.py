@@ -6,7 +6,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from numbers import Real
 from operator import index
-from typing import TYPE_CHECKING, Any, SupportsIndex, final, overload
+from typing import Any, SupportsIndex, final, overload
 
 from google.protobuf.message import Message
 
@@ -54,13 +54,10 @@ from kvorum.client.transport.calls import only_reads
 from kvorum.client.transport.connection import options_for
 from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.transport.session import ClientSession, ClientSettings
-from kvorum.client.transport.tracing import CallTracing
+from kvorum.client.transport.tracing import CallTracing, Tracer
 from kvorum.client.watch import AsyncWatch, Event
 from kvorum.client.watching.current import watch_for_callback
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from opentelemetry.trace import Tracer
 
 
 @final

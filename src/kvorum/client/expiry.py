@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import timedelta
 from numbers import Real
 from operator import index
-from typing import TYPE_CHECKING, SupportsIndex
+from typing import SupportsIndex
 
 from kvorum.client import limits
 from kvorum.client.errors import (
@@ -20,9 +20,7 @@ from kvorum.client.errors import (
 )
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_EMPTY_KEY, ERR_TOO_MANY_OPS
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.transport.session import ClientSession
+lazy from kvorum.client.transport.session import ClientSession
 
 type Ttl = float | timedelta
 """A time to live, in seconds or as a ``timedelta``."""

@@ -3,7 +3,7 @@
 import asyncio
 import math
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError, cleanup_errors, error_of
@@ -13,9 +13,7 @@ from kvorum.client.mistakes import NOT_GRANTED
 from kvorum.client.renewals import Grant, clock
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.transport.session import ClientSession
+lazy from kvorum.client.transport.session import ClientSession
 
 _NOT_GRANTED: Final = "the lease is not granted yet: use `with` or `grant` first"
 

@@ -7,7 +7,6 @@ one, whose conditions hold only while that decision is right. If they fail, it b
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from kvorum.client import limits
 from kvorum.client.errors import ConflictError
@@ -16,9 +15,7 @@ from kvorum.client.operations import Comparison, Operation, Txn, missing, mod_re
 from kvorum.client.recipes.transaction import pause_after_conflict
 from kvorum.client.results import TxnResult
 from kvorum.errors import ABORTED
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 
 async def execute(client: AsyncClient, txn: Txn) -> TxnResult:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import Any, Final, final
 
 from google.protobuf.message import DecodeError
 
@@ -23,9 +23,7 @@ from kvorum.client.transport.calls import ClientStream
 from kvorum.errors import PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.backoff import backoff
-
-if TYPE_CHECKING:
-    from kvorum.client.transport.session import ClientSession
+lazy from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
 

@@ -12,6 +12,9 @@ from typing import Final, NamedTuple, cast, final
 from kvorum.client.address import Address
 from kvorum.client.threads.portal import is_too_late_for_threads
 from kvorum.client.transport.hidden import hidden
+lazy from kvorum.net.tls.contexts import client_context
+lazy from kvorum.net.tls.info import TlsError, TlsInfo
+lazy from kvorum.runtime.system.changing_files import FileSource
 
 _LOGGER: Final = logging.getLogger(__name__)
 _CONTENTS: Final = re.compile(r"-----BEGIN|PRIVATE KEY-|\n.|\0|^(LS0t|M[CHI])[A-Za-z0-9+/=]{60,}$")
@@ -78,11 +81,6 @@ def context_for(tls: Tls, protocol: str) -> ssl.SSLContext:
     Raises:
         OSError: A file cannot be read, or is not a certificate.
     """
-    from kvorum.net.tls.contexts import (
-        client_context,  # loaded late, so that clients without TLS start sooner
-    )
-    from kvorum.net.tls.info import TlsError, TlsInfo
-
     _refuse_contents(tls)
     ca, cert, key = (os.fspath(name or "") for name in (tls.ca, tls.cert, tls.key))
     info = TlsInfo(cert, cert and (key or cert), trusted_ca_file=ca, self_signed=not tls.verify)
@@ -108,8 +106,6 @@ def latest_context(tls: Tls, addresses: Sequence[Address]) -> Callable[[], Await
     Raises:
         OSError: A file cannot be read, or is not a certificate.
     """
-    from kvorum.runtime.system.changing_files import FileSource  # loaded late, as in ``context_for``
-
     _refuse_contents(tls)
     files = [os.path.abspath(name) if name else "" for name in (tls.ca, tls.cert, tls.key)]  # before a chdir
     tls = tls._replace(ca=files[0], cert=files[1], key=files[2])

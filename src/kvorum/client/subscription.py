@@ -16,7 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, Self, final
+from typing import Final, Self, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError
@@ -27,9 +27,7 @@ from kvorum.client.interruptions.signals import Latch
 from kvorum.client.recipes.waiting import checked_wait, may_pass
 from kvorum.client.watch import AsyncWatch, Event
 from kvorum.errors import CANCELLED
-
-if TYPE_CHECKING:
-    from kvorum.client.blocking.watch import Watch
+lazy from kvorum.client.blocking.watch import Watch
 
 _LOGGER: Final = logging.getLogger(__name__)
 _CLOSED: Final = "the client was closed"

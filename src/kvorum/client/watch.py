@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 from itertools import islice, repeat
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
@@ -41,9 +41,7 @@ from kvorum.errors import (
 )
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.transport.session import ClientSession
+lazy from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
 _NOT_BEGUN: Final = "the member has not begun the watch in time"

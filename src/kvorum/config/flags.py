@@ -8,7 +8,7 @@ module is pure. Source of behaviour and error texts: Go's ``flag`` package and e
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kvorum.base.duration import Duration, parse_duration
 from kvorum.base.golang import (
@@ -21,9 +21,8 @@ from kvorum.base.golang import (
     quote,
 )
 from kvorum.config.typos import flag_hint
-
-if TYPE_CHECKING:
-    from kvorum.base.urls import Url
+lazy from kvorum.base.urls import Url, parse_urls
+lazy from kvorum.config.feature_gates import parse_gates
 
 BOOL: Final = "bool"
 UINT: Final = "uint"
@@ -106,8 +105,6 @@ class Flag(NamedTuple):
         if kind == LIST:
             return tuple(text.split(","))
         if kind == GATES:
-            from kvorum.config.feature_gates import parse_gates  # imported late for a fast kvorumctl
-
             return parse_gates(text)
         if kind == CHOICE and text not in self.choices:
             raise ValueError("invalid value")
@@ -139,8 +136,6 @@ class Flag(NamedTuple):
 
 def _parse_url_list(text: str) -> tuple[Url, ...]:
     """Parse URLs that are separated by commas. A repeated one counts once. Raises ValueError."""
-    from kvorum.base.urls import parse_urls  # imported late, because kvorumctl has no such flags
-
     parts = text.split(",")
     try:
         return tuple(dict.fromkeys(parse_urls(parts)))

@@ -8,6 +8,7 @@ outside the volume. So it does not start if the other settings leave that very h
 import os
 from collections.abc import Iterable
 from typing import Final, NamedTuple
+lazy from difflib import get_close_matches
 
 from kvorum.config.flag_table import FLAGS
 from kvorum.config.keys import keys_of_port
@@ -88,8 +89,6 @@ def _admits_more(name: str, value: str, config: Config) -> bool:
 
 def _meant_setting(typed: str) -> str:
     """Return the setting whose name is nearly the typed one, or "" if there is none."""
-    from difflib import get_close_matches  # imported late, because correct settings do not need it
-
     section, _, name = typed.lower().replace("_", "-").rpartition(".")
     name = name.removeprefix("etcd-").strip("- ")
     known = {flag: flag for flag in FLAGS if flag == name or flag not in _OLD_NAMES}

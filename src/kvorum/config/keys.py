@@ -6,6 +6,7 @@ compares this table with ``tests/facts/config_keys.csv``.
 
 from collections.abc import Iterator, Mapping
 from typing import Final
+lazy from difflib import get_close_matches
 
 from kvorum.config.flag_table import DOCUMENTED
 
@@ -93,8 +94,6 @@ def known_key(typed: str) -> str:
 
 def nearest_key(typed: str) -> str:
     """Return the known key that an unknown one most resembles."""
-    from difflib import get_close_matches  # imported late, because correct settings do not need it
-
     folded = typed.lower().replace("_", "-").removeprefix("etcd-")
     last = folded.rpartition(".")[2]
     if last in KEYS and last not in ETCDS_KEYS:  # it is indented by mistake

@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import fields
 from typing import Any, Final
+lazy from difflib import get_close_matches
 
 from kvorum.base import limits
 from kvorum.base.golang import quote
@@ -169,8 +170,6 @@ def _from_environment(
 
 def _nearest_variable(variable: str) -> dict[str, str]:
     """Return a field of the log for a misspelled variable. Many others are meant for other programs."""
-    from difflib import get_close_matches  # imported late, because correct settings do not need it
-
     known = [flag.environment for flag in FLAGS.values()]
     found = get_close_matches(variable, known, n=1, cutoff=0.85)
     return {"nearest-variable": found[0]} if found and found[0] != variable else {}

@@ -6,6 +6,8 @@ Each hint is empty or begins with a semicolon, so that it can follow the error t
 import unicodedata
 from collections.abc import Iterable
 from typing import Final
+lazy import json
+lazy from difflib import get_close_matches
 
 _DASHES: Final = "\u2010\u2011\u2012\u2013\u2014\u2212"
 _LEAST_SIMILARITY: Final = 0.7
@@ -32,8 +34,6 @@ def character_hint(word: str) -> str:
 
 def flag_hint(typed: str, names: Iterable[str]) -> str:
     """Return a hint for an unknown flag. Neither it nor the known ``names`` have leading dashes."""
-    from difflib import get_close_matches  # imported late, because correct commands do not need it
-
     known, folded = sorted(names, key=len), typed.lower().replace("_", "-")
     longer = [name for name in known if len(folded) > 2 and name.startswith(folded)]
     nearest = longer or get_close_matches(folded, known, n=1, cutoff=_LEAST_SIMILARITY)
@@ -42,8 +42,6 @@ def flag_hint(typed: str, names: Iterable[str]) -> str:
 
 def yaml_hint(data: bytes) -> str:
     """Return a hint if a YAML file has an invisible character outside its comments."""
-    import json  # imported late, because kvorumctl does not need it
-
     for number, line in enumerate(data.decode(json.detect_encoding(data), "replace").split("\n"), 1):
         if found := invisible_character(f" {line}".partition(" #")[0]):
             return f"; line {number} contains {found}"

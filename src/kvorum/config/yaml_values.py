@@ -12,6 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, final
 
+lazy import yaml
+
 from kvorum.base.golang import GoRangeError, GoSyntaxError, parse_int, parse_uint
 
 _WORDS: Final = {
@@ -38,8 +40,6 @@ Node = Scalar | list["Node"] | dict[str, "Node"] | None
 
 def read_yaml(data: bytes) -> Node:
     """Return the first document. Raises ValueError with one line."""
-    import yaml  # imported late, because members without a file do not need it
-
     try:
         events = yaml.parse(data, getattr(yaml, "CSafeLoader", yaml.SafeLoader))
         first = next((event for event in events if isinstance(event, yaml.NodeEvent)), None)
@@ -61,8 +61,6 @@ def read_yaml(data: bytes) -> Node:
 
 def _node(event: Any, events: Iterator[Any], anchors: dict[str, Node]) -> Node:
     """Return the node that begins with ``event``."""
-    import yaml
-
     node: Node
     if isinstance(event, yaml.AliasEvent):
         if event.anchor not in anchors:

@@ -5,6 +5,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+lazy from cryptography import x509
+
 from kvorum.base.golang import MAX_INT64
 from kvorum.client import AsyncClient, EtcdError, FutureRevisionError, KeyRange, PermissionDeniedError
 from kvorum.errors import ERR_ROLE_NOT_FOUND, ERR_USER_NOT_FOUND
@@ -16,8 +18,6 @@ def certificate_user(path: str) -> str:
     """Return the user that a certificate names, or nothing."""
     if not path:
         return ""
-    from cryptography import x509  # imported late, because it is slow
-
     try:
         subject = x509.load_pem_x509_certificate(Path(path).read_bytes()).subject
         return str(subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)[-1].value)

@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from typing import Final, Self, final
+lazy from http.client import HTTPConnection, HTTPException
 
 from kvorum.embed.contexts import Started
 from kvorum.embed.flags import FlagValue, hidden_flags, merge_flags
@@ -249,8 +250,6 @@ def _with_metrics(flags: Mapping[str, str], port: ReservedPort) -> dict[str, str
 
 def _leads(metrics_port: ReservedPort, host: str) -> bool:
     """Return whether a member leads, and a majority confirms that."""
-    from http.client import HTTPConnection, HTTPException  # imported here, because few programs need it
-
     try:
         with closing(HTTPConnection("127.0.0.1", metrics_port.number, _RESPONSE_SECONDS)) as connection:
             connection.request("GET", "/metrics", headers={"Host": host})

@@ -2,7 +2,6 @@
 
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
 from kvorum.client import AsyncClient, Client, Tls
@@ -10,9 +9,7 @@ from kvorum.client.mistakes import OMITTED
 from kvorum.client.threads.portal import Portal
 from kvorum.client.transport.hidden import hidden, hidden_user
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, require_64_bits
-
-if TYPE_CHECKING:
-    from kvorum.embed.links.link import Link
+lazy from kvorum.embed.links.link import Link
 
 
 class Served:
@@ -69,8 +66,6 @@ class Served:
 
     def link(self) -> Link:
         """Return a new link, whose clients a test can cut off. It is closed with the member or cluster."""
-        from kvorum.embed.links.link import Link  # imported here, because it is a subclass
-
         return Link(self)
 
     def _parts(self) -> Sequence[Served]:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, Self, final
+from typing import Final, Self, final
 
 from kvorum.client import hints
 from kvorum.client.transport.hidden import HiddenText
@@ -25,9 +25,10 @@ from kvorum.embed.ports import MemberPorts
 from kvorum.member.process.fork_client import temporary_directory
 from kvorum.runtime.system.interpreter import NoInterpreterError, module_command
 from kvorum.runtime.system.own_thread import in_own_thread
-
-if TYPE_CHECKING:
-    from kvorum.member.member import Member as ServerMember
+lazy from kvorum.config.sources import load
+lazy from kvorum.member.member import Member as ServerMember
+lazy from kvorum.member.process.ephemeral import complete_flags
+lazy from kvorum.telemetry.logging import Logger, parse_level
 
 
 @final
@@ -158,11 +159,6 @@ class LoopMember(Served):
             raise
 
     async def _start(self) -> None:
-        from kvorum.config.sources import load  # imported here, because only this class needs the server
-        from kvorum.member.member import Member as ServerMember
-        from kvorum.member.process.ephemeral import complete_flags
-        from kvorum.telemetry.logging import Logger, parse_level
-
         self._check_interpreter()
         self._error, self._run_log = None, log.RunLog(self._log)
         data_dir = self._kept_dir

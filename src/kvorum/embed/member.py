@@ -21,6 +21,7 @@ from kvorum.embed.peers import Peers, hidden_peers
 from kvorum.embed.ports import MemberPorts, is_in_use
 from kvorum.embed.run import STOP_SECONDS, Run
 from kvorum.member.process.fork_client import FAILPOINTS_FROM_INPUT, FOLLOWS_PEERS, clean_environment, starter
+lazy from kvorum.runtime import failpoint
 
 _STDOUT: Final = ("stdout", "/dev/stdout")
 
@@ -314,8 +315,6 @@ class Member(Started):
         Raises:
             ValueError: There is no such failpoint, or the terms are invalid.
         """
-        from kvorum.runtime import failpoint  # imported here, because it reads settings from the environment
-
         if name not in failpoint.ETCD_NAMES:
             raise ValueError(f"no failpoint is named {name!r}; there are {', '.join(failpoint.ETCD_NAMES)}")
         if not failpoint.are_terms(terms or "off"):

@@ -9,6 +9,9 @@ from pathlib import Path
 from typing import Final, final
 
 from kvorum.base.presence import exists
+lazy from kvorum.storage import layout
+lazy from kvorum.storage.wal.errors import WalLockedError
+lazy from kvorum.storage.wal.segments import LOCK_NAME, wait_for_lock
 
 _FILE: Final = "embedded-ports"
 """In the data directory, beside the folder that a repair replaces."""
@@ -85,10 +88,6 @@ def _read(data_dir: str) -> tuple[int, int]:
 
 def is_in_use(data_dir: str) -> bool:
     """Return whether a member has the lock on a directory."""
-    from kvorum.storage import layout  # imported here, because temporary members do not need them
-    from kvorum.storage.wal.errors import WalLockedError
-    from kvorum.storage.wal.segments import LOCK_NAME, wait_for_lock
-
     try:
         folder = layout.member_folder(Path(data_dir))
         if exists(folder / LOCK_NAME):

@@ -15,6 +15,7 @@ from typing import Final, final
 from kvorum.embed.failures import Failures, died
 from kvorum.embed.log import RunLog
 from kvorum.member.process.fork_client import Starter
+lazy from kvorum.embed.leftovers import remove_leftovers
 
 STOP_SECONDS: Final = 20.0
 
@@ -203,7 +204,5 @@ class Run:
             return
         with self._cleaning:
             if not self._is_cleaned:
-                from kvorum.embed.leftovers import remove_leftovers  # imported here, because it loads LMDB
-
                 remove_leftovers(self._data_dir)
                 self._is_cleaned = True

@@ -1,13 +1,11 @@
 """Leases, which the program renews itself."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from kvorum.client.transport.hidden import safe_repr
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.etcd3.client import MultiEndpointEtcd3Client
+lazy from kvorum.etcd3.client import MultiEndpointEtcd3Client
 
 __all__ = ["Lease"]
 

@@ -9,7 +9,7 @@ import os
 import threading
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from kvorum.client import limits
 from kvorum.client.threads import forks
@@ -19,9 +19,7 @@ from kvorum.etcd3.leases import Lease
 from kvorum.etcd3.transactions import Create, Delete, Get, Put, Value
 from kvorum.etcd3.utils import Text
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.etcd3.client import MultiEndpointEtcd3Client
+lazy from kvorum.etcd3.client import MultiEndpointEtcd3Client
 
 __all__ = ["Lock"]
 

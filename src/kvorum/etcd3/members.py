@@ -1,12 +1,10 @@
 """The members of a cluster."""
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from kvorum.client.transport.hidden import safe_repr
-
-if TYPE_CHECKING:
-    from kvorum.etcd3.client import Alarm, MultiEndpointEtcd3Client
+lazy from kvorum.etcd3.client import Alarm, MultiEndpointEtcd3Client
 
 __all__ = ["Member"]
 

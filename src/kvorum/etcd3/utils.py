@@ -1,11 +1,10 @@
 """Conversions of keys, values and leases."""
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Protocol, SupportsInt
+from typing import Protocol, SupportsInt
 
-if TYPE_CHECKING:
-    from kvorum.etcd3.events import Event
-    from kvorum.etcd3.watch import WatchResponse
+lazy from kvorum.etcd3.events import Event
+lazy from kvorum.etcd3.watch import WatchResponse
 
 __all__ = ["increment_last_byte", "lease_to_id", "prefix_range_end", "response_to_event_iterator", "to_bytes"]
 

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, TypedDict, final
+from typing import Any, Final, TypedDict, final
 
 from kvorum.client.errors import CompactedError, EtcdError
 from kvorum.client.keys import KeyRange
@@ -25,11 +25,9 @@ from kvorum.etcd3.record import Record
 from kvorum.etcd3.transport import Channel, Metadata
 from kvorum.etcd3.utils import Text, refuse_negative, to_bytes
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.etcd3.client import MultiEndpointEtcd3Client
-    from kvorum.etcd3.etcdrpc import WatchStub
-    from kvorum.etcd3.source import Source
+lazy from kvorum.etcd3.client import MultiEndpointEtcd3Client
+lazy from kvorum.etcd3.etcdrpc import WatchStub
+lazy from kvorum.etcd3.source import Source
 
 __all__ = ["Watch", "WatchResponse", "Watcher"]
 
@@ -253,8 +251,6 @@ class Watcher:
     ) -> None:
         MORE_FIELDS.set(fields)
         running = self._running
-        from kvorum.etcd3.source import Source  # a program without watches starts 4% sooner
-
         source = Source(
             session,
             KeyRange(request.key, request.range_end),

@@ -34,6 +34,7 @@ from kvorum.state.auth.tokens import TokenOptionsError
 from kvorum.storage import layout
 from kvorum.telemetry.logging import WARN, Logger
 from kvorum.telemetry.redaction import shown_value, without_credentials
+lazy from kvorum.member.start.leftovers import check_leftovers
 
 _REFUSALS: Final = (ConfigError, FlagError, ListenError, OSError, SecurityError, TlsError, TokenOptionsError)
 _NOTHING_GIVEN: Final = (
@@ -113,8 +114,6 @@ def _checked(config: Config) -> str:
 def _advice_on_files(config: Config) -> str:
     """Return why a member of this user would refuse its files and what to do, or an empty string."""
     if sys.platform != "win32" and config.proxy == "off":
-        from kvorum.member.start.leftovers import check_leftovers  # Windows cannot import it
-
         try:
             check_leftovers(config, may_wait=config.manages_membership, read_only=True)
         except OSError as error:

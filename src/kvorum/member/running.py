@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum import ETCD_VERSION
 from kvorum.api.audit.service import AuditService
@@ -68,9 +68,8 @@ from kvorum.storage.own_directory import OwnDirectory
 from kvorum.storage.wal.writer import WalWriter
 from kvorum.telemetry.logging import hex_id
 from kvorum.telemetry.metrics import Metrics
-
-if TYPE_CHECKING:
-    from kvorum.archive.archiver import Archiver
+lazy from kvorum.archive.archiver import Archiver
+lazy from kvorum.member.start.listed_peers import ListedPeers
 
 _CERTIFICATE_IGNORED: Final = (
     "CommonName of client sending a request against gateway will be ignored and not used as expected"
@@ -200,8 +199,6 @@ class RunningMember:
         add("token keys", start=tokens.start, stop=tokens.stop)
         listed = None
         if self.config.follows_peers:
-            from kvorum.member.start.listed_peers import ListedPeers  # late, because few members need it
-
             listed = ListedPeers(self.config, node, opening.checks.exchange, self.log)
             add("listed peers", start=listed.begin, stop=listed.stop)
         add("cluster", start=partial(self._join_cluster, catch_up_check, opening.checks))

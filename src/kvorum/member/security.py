@@ -19,6 +19,7 @@ from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.names import check_cipher_suites
 from kvorum.net.tls.open_doors import refuse_open_doors, refuse_unused_certificate
 from kvorum.telemetry.logging import Logger
+lazy from kvorum.net.tls.selfsigned import self_signed
 
 
 class SecurityError(Exception):
@@ -83,10 +84,6 @@ class Security:
         hosts = [url.host for url in urls]
         try:
             make_private(str(directory), self._log)
-            from kvorum.net.tls.selfsigned import (
-                self_signed,
-            )  # imported here, because few members need the cryptography
-
             return self_signed(info, directory, hosts, self._config.self_signed_cert_validity, self._log)
         except (TlsError, OSError) as error:
             raise SecurityError(f"failed to get {kind} self-signed certs", error) from None

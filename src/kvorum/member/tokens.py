@@ -9,7 +9,7 @@ files only at the start.
 import asyncio
 import time
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.net.tls.files import readable_by_others
 from kvorum.net.tls.pem import blocks_of, text_of
@@ -17,9 +17,7 @@ from kvorum.runtime.system.regular_files import check_reloadable, read_file, sta
 from kvorum.runtime.timers import next_period
 from kvorum.state.auth.tokens import SIMPLE, NoTokens, TokenOptionsError, TokenProvider, parse_token_options
 from kvorum.telemetry.logging import Logger
-
-if TYPE_CHECKING:
-    from kvorum.state.auth.jwt_tokens import JwtKeys, JwtTokens
+lazy from kvorum.state.auth.jwt_tokens import KNOWN_OPTIONS, JwtKeys, JwtTokens, make_keys, parse_ttl
 
 JWT_KEY_CHECK_SECONDS: Final = 1.0
 """How often the JWT key files are checked for changes (etcd: only at startup)."""
@@ -51,9 +49,6 @@ class Tokens:
         elif not kind:
             self.provider = NoTokens()
         else:
-            # Imported here, because members with simple tokens don't need the cryptography.
-            from kvorum.state.auth.jwt_tokens import KNOWN_OPTIONS, JwtTokens, parse_ttl
-
             unknown = sorted(set(options) - KNOWN_OPTIONS)
             if unknown:
                 log.warn("unknown JWT options", keys=unknown)
@@ -85,8 +80,6 @@ class Tokens:
             )
 
     def _read_keys(self) -> JwtKeys:
-        from kvorum.state.auth.jwt_tokens import make_keys  # imported here for the same reason
-
         public, private = (
             read_file(self._options[name]) if self._options.get(name) else b"" for name in _NAMES
         )

@@ -14,6 +14,8 @@ import socket
 from binascii import b2a_base64
 from contextlib import suppress
 from typing import Final, NamedTuple, final
+lazy from ipaddress import ip_address, ip_network
+lazy from urllib.parse import unquote_to_bytes, urlsplit
 
 from kvorum.base.host_port import join_host_port, split_host_port
 from kvorum.net import host_names
@@ -46,8 +48,6 @@ def proxy_for(host: str, port: int) -> Proxy | None:
     text = _variables.get("HTTPS_PROXY", "")
     if not text or _is_direct(host, str(port)):
         return None
-    from urllib.parse import unquote_to_bytes, urlsplit  # imported late, because few commands need it
-
     with suppress(ValueError):
         url = urlsplit(text if "://" in text else f"http://{text}")
         if url.hostname and url.scheme in ("http", "https"):  # grpc-go never uses TLS with the proxy itself
@@ -59,8 +59,6 @@ def proxy_for(host: str, port: int) -> Proxy | None:
 
 def _is_direct(host: str, port: str) -> bool:
     """Return whether a server is on this machine, or is listed in ``NO_PROXY``."""
-    from ipaddress import ip_address, ip_network  # imported late, as above
-
     name, address = _ascii(host), None
     with suppress(ValueError):
         address = ip_address(host.partition("%")[0])

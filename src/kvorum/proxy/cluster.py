@@ -19,6 +19,7 @@ from kvorum.net.http1.client import HttpClient
 from kvorum.runtime.system.file_sync import make_folder, sync_file, sync_name
 from kvorum.runtime.system.regular_files import read_file
 from kvorum.telemetry.logging import Logger
+lazy from kvorum.cluster.discovery import dns_bootstrap
 
 DIRECTORY: Final = "proxy"
 """Below the data directory. If it exists, the process starts as a proxy again."""
@@ -113,8 +114,6 @@ async def _cluster_of(config: Config, log: Logger) -> str:
     if config.value("discovery"):
         return await resolve_cluster.fetch_members(config, log)
     if config.value("discovery-srv"):
-        from kvorum.cluster.discovery import dns_bootstrap
-
         return await dns_bootstrap.fetch_members(config, log)
     return config.initial_cluster
 

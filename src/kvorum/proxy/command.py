@@ -17,6 +17,8 @@ from kvorum.runtime.system.build import COMMIT, build_kind
 from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import Logger, capture_standard_logging, parse_level
 from kvorum.telemetry.redaction import without_credentials, without_secrets
+lazy from kvorum.proxy import gateway
+lazy from kvorum.proxy.grpc import flags, proxy
 
 NAMES: Final = ("gateway", "grpc-proxy")
 
@@ -56,21 +58,13 @@ def run(arguments: Sequence[str]) -> int:
 
 def _flags(name: str) -> Mapping[str, Flag]:
     if name == "gateway":
-        from kvorum.proxy import gateway
-
         return gateway.FLAGS
-    from kvorum.proxy.grpc import flags  # imported late, as each command needs only its own modules
-
     return flags.FLAGS
 
 
 def _start(name: str, values: Mapping[str, Value], log: Logger) -> Coroutine[Any, Any, int]:
     if name == "gateway":
-        from kvorum.proxy import gateway
-
         return gateway.start(values, log)
-    from kvorum.proxy.grpc import proxy
-
     return proxy.start(values, log)
 
 

@@ -16,6 +16,7 @@ from kvorum.net.tls.dial import ClientHandshake, ClientTls
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.proxy.load_balancer import GatewayEndpoint
 from kvorum.telemetry.logging import Logger
+lazy from kvorum.cluster.discovery.srv import LookupFailedError, Resolver, client_targets
 
 _DIAL_SECONDS: Final = 5.0
 
@@ -51,9 +52,6 @@ async def discover(discovery: SrvDiscovery, log: Logger) -> list[DiscoveredEndpo
     """
     if not discovery.domain:
         return []
-    # imported late, because members and most proxies do not need the DNS library
-    from kvorum.cluster.discovery.srv import LookupFailedError, Resolver, client_targets
-
     try:
         names = Resolver(os.environ)
         targets = await client_targets(names, discovery.domain, discovery.service_name)

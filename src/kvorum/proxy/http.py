@@ -14,6 +14,7 @@ from typing import Final, final
 
 from kvorum.api.http.access_control import AccessController, BrowserGuard
 from kvorum.base import limits
+from kvorum.cluster.discovery.errors import DiscoveryError
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config, ConfigError
 from kvorum.net.grpc.server import GrpcServer
@@ -46,7 +47,6 @@ def run(config: Config, log: Logger) -> int:
     Call this outside of any event loop. ``--proxy off`` counts as ``on`` here, because discovery or an
     existing proxy directory also start a proxy.
     """
-    from kvorum.cluster.discovery.errors import DiscoveryError
 
     async def serving() -> int:
         proxy = HttpProxy(config, log)

@@ -17,6 +17,7 @@ from kvorum.net.tls.open_doors import refuse_open_doors
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics
 from kvorum.telemetry.problems import Problems
+lazy from kvorum.net.tls.selfsigned import self_signed
 
 _PRIVATE: Final = 0o700
 
@@ -63,7 +64,5 @@ def monitor_expiry(
 
 def own_certificate(info: TlsInfo, directory: Path, hosts: list[str], years: int, log: Logger) -> TlsInfo:
     """Add the self-signed certificate in a directory, creating it if missing. Raises TlsError or OSError."""
-    from kvorum.net.tls.selfsigned import self_signed  # loads cryptography, which few proxies need
-
     directory.mkdir(mode=_PRIVATE, parents=True, exist_ok=True)
     return self_signed(info, directory, hosts, years, log)

@@ -9,7 +9,7 @@ import asyncio
 import shutil
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.config.settings import Config
 from kvorum.errors import ERR_STOPPED
@@ -43,9 +43,7 @@ from kvorum.sim.trace import Trace, ViolationError
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.wal.recovery import read_log
-
-if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
+lazy from kvorum.sim.cluster import SimulatedCluster
 
 START_ERRORS: Final = (*DISK_ERRORS, DamageError, LogLostError, BootstrapError)
 CLOSE_SECONDS: Final = 0.005

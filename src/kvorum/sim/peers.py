@@ -15,7 +15,7 @@ Both create and install snapshots with the real code (``server/snapshots/transfe
 import asyncio
 import math
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import TYPE_CHECKING, Final, Protocol, cast, final
+from typing import Final, Protocol, cast, final
 
 from kvorum.base.urls import Url
 from kvorum.cluster.commit_notices import CommitNotices
@@ -38,9 +38,7 @@ from kvorum.state.lease.types import minimum_ttl
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger
-
-if TYPE_CHECKING:
-    from kvorum.sim.platform.network import Network
+lazy from kvorum.sim.platform.network import Network
 
 
 class MemberPeers(Protocol):

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import aclosing
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import Any, Final, final
 
 from google.protobuf.descriptor import MethodDescriptor
 
@@ -26,9 +26,7 @@ from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.piece_reader import PieceReader
 from kvorum.runtime.system.own_thread import in_own_thread
-
-if TYPE_CHECKING:
-    from kvorum.net.http1.websocket import WebSocket
+lazy from kvorum.net.http1.websocket import WebSocket
 
 _BEARER: Final = "Bearer"
 _COOKIE: Final = "token"

@@ -21,6 +21,7 @@ from kvorum.server.clocks.revision_clock import RevisionClock
 from kvorum.server.observe.raft_trace import RaftTracer
 from kvorum.server.observe.recent import RecentPast
 from kvorum.server.reads.reader import Reader
+lazy from kvorum.server.observe.sizes import sizes
 
 _LONGEST_VARINT: Final = 10
 
@@ -107,8 +108,6 @@ class SpaceService:
         methods.stream(SIZES, self._sizes, "server_stream")
 
     async def _sizes(self, call: StreamCall) -> None:
-        from kvorum.server.observe.sizes import sizes  # imported late, because few members get this call
-
         with self.streams.track(call):
             request = parse(SizesRequest, await call.read() or b"")
             key, end = request.key or b"\0", request.range_end

@@ -2,11 +2,12 @@
 
 import weakref
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, SupportsIndex, final, overload
+from typing import Any, SupportsIndex, final, overload
 
 from google.protobuf.message import Message
 
 from kvorum.client import limits
+from kvorum.client.asynchronous import AsyncClient
 from kvorum.client.blocking.admin import Leases, Maintenance, Members, Roles, Users
 from kvorum.client.blocking.lease import Lease
 from kvorum.client.blocking.recipes.barrier import Barrier
@@ -19,11 +20,13 @@ from kvorum.client.blocking.recipes.semaphore import Semaphore
 from kvorum.client.blocking.recipes.transaction import Transaction
 from kvorum.client.blocking.watch import Watch
 from kvorum.client.expiry import Seconds, Ttl
+from kvorum.client.interruptions.blocks import guarded_by
 from kvorum.client.keys import Keys, Text
 from kvorum.client.mistakes import (
     OMITTED,
 )
 from kvorum.client.operations import Comparison, Operation, SortBy
+from kvorum.client.recipes.transaction import transact_blocking
 from kvorum.client.results import (
     DeleteResult,
     KeyValue,
@@ -33,17 +36,11 @@ from kvorum.client.results import (
 )
 from kvorum.client.security import Tls, hidden_tls
 from kvorum.client.subscription import Subscription, check_callbacks
-from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
-from kvorum.client.watch import Event
-from kvorum.client.watching.current import watch_for_callback
-
-if TYPE_CHECKING:
-    from opentelemetry.trace import Tracer
-from kvorum.client.asynchronous import AsyncClient
-from kvorum.client.interruptions.blocks import guarded_by
-from kvorum.client.recipes.transaction import transact_blocking
 from kvorum.client.threads.portal import Blocking, Portal
-from kvorum.client.watch import begun
+from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
+from kvorum.client.transport.tracing import Tracer
+from kvorum.client.watch import Event, begun
+from kvorum.client.watching.current import watch_for_callback
 
 
 @final

@@ -3,14 +3,12 @@
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client.errors import EtcdError
 from kvorum.client.interruptions.signals import discard_task
 from kvorum.errors import CANCELLED, UNKNOWN
-
-if TYPE_CHECKING:
-    from kvorum.client.transport.session import ClientSession
+lazy from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
 

@@ -1,15 +1,13 @@
 """A barrier, at which clients wait until another one opens it."""
 
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client.expiry import Seconds
 from kvorum.client.keys import Text, encode
 from kvorum.client.operations import Delete, Get, Put, missing, value
 from kvorum.client.recipes.waiting import Wait, is_deletion, shown
 from kvorum.client.results import KeyValues
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final

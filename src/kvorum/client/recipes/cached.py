@@ -1,7 +1,7 @@
 """A mapping that follows the keys under a prefix."""
 
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.expiry import Seconds, seconds_of
@@ -11,9 +11,7 @@ from kvorum.client.keys import Text
 from kvorum.client.recipes.mirror import Mirror
 from kvorum.client.recipes.waiting import Wait, now
 from kvorum.runtime.backoff import backoff
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final

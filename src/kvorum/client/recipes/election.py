@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client.errors import CompactedError, FutureRevisionError
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
@@ -18,9 +18,7 @@ from kvorum.client.results import KeyValue, KeyValues, key_values
 from kvorum.client.threads import forks
 from kvorum.client.watch import Event
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final

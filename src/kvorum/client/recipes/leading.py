@@ -13,7 +13,7 @@ import types
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError, WaitTimeoutError
@@ -29,9 +29,7 @@ from kvorum.client.threads.portal import Blocking, Portal
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.errors import DATA_LOSS, DEADLINE_EXCEEDED
 from kvorum.runtime.backoff import backoff
-
-if TYPE_CHECKING:
-    from kvorum.client.recipes.election import AsyncElection
+lazy from kvorum.client.recipes.election import AsyncElection
 
 _LOGGER: Final = logging.getLogger(__name__)
 

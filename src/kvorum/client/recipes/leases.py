@@ -4,7 +4,7 @@ import asyncio
 import logging
 import math
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
@@ -13,10 +13,8 @@ from kvorum.client.recipes.waiting import is_outage, may_pass, now
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
-    from kvorum.client.lease import AsyncLease
+lazy from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.lease import AsyncLease
 
 _LOGGER: Final = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ import logging
 import math
 import re
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, PermissionDeniedError, UnavailableError
@@ -26,9 +26,7 @@ from kvorum.client.results import KeyValues, key_values, txn_result
 from kvorum.client.threads import forks
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
 _GENERATED_ID: Final = re.compile(rb"[1-9a-f][0-9a-f]{13,14}|[1-7][0-9a-f]{15}")

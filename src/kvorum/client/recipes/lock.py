@@ -2,7 +2,7 @@
 
 import asyncio
 import weakref
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import WaitTimeoutError, cleanup_errors
@@ -17,9 +17,7 @@ from kvorum.client.recipes.waiting import Wait, checked_wait, shown
 from kvorum.client.results import KeyValues, key_values
 from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 _OWNED: Final[weakref.WeakValueDictionary[tuple[int, bytes], AsyncLock]] = weakref.WeakValueDictionary()
 """The locks that this process has, by the identity of the client's session and the name."""

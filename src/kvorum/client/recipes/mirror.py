@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
@@ -22,9 +22,7 @@ from kvorum.client.watch import AsyncWatch, Event
 from kvorum.client.watching.current import read_all
 from kvorum.client.watching.progress import keep_current
 from kvorum.errors import CANCELLED
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
 _CONFIRMED_SECONDS: Final = 0.1

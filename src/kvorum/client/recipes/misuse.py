@@ -8,17 +8,15 @@ import asyncio
 import logging
 import threading
 import weakref
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvorum.client.expiry import Seconds, Ttl, ttl_seconds
 from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.recipes.leases import checked_hold
 from kvorum.client.recipes.waiting import checked_wait
 from kvorum.client.threads.portal import TAKING_THREAD
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
-    from kvorum.client.transport.session import ClientSession
+lazy from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
 _LOGGED: Final[weakref.WeakKeyDictionary[ClientSession, set[str]]] = weakref.WeakKeyDictionary()

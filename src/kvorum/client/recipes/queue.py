@@ -9,7 +9,7 @@ import traceback
 from collections.abc import Awaitable, Sequence
 from functools import partial
 from operator import index
-from typing import TYPE_CHECKING, Any, Final, SupportsIndex, final
+from typing import Any, Final, SupportsIndex, final
 
 from kvorum.client import limits
 from kvorum.client.errors import (
@@ -39,9 +39,7 @@ from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.backoff import backoff
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
 _LOST: Final = "The job was lost before its block ended, so the item stays unless the block has deleted it."

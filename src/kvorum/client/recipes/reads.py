@@ -5,16 +5,14 @@ After a restore, the store can use a revision again for other contents. So revis
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client.errors import ConflictError
 from kvorum.client.keys import EVERYTHING, KeyRange
 from kvorum.client.operations import Comparison, missing, mod_revision, value
 from kvorum.client.results import KeyValue
 from kvorum.errors import ABORTED
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
@@ -20,9 +20,7 @@ from kvorum.client.recipes.misuse import check_recipe, warn_if_unused
 from kvorum.client.recipes.waiting import Wait, checked_wait, shown
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.watch import Event
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
 

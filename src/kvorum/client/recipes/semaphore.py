@@ -1,6 +1,6 @@
 """A semaphore for the processes of a cluster."""
 
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import WaitTimeoutError
@@ -13,9 +13,7 @@ from kvorum.client.recipes.misuse import caller, is_caller, warn_if_unused
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, S
 from contextlib import contextmanager
 from itertools import count
 from operator import index
-from typing import TYPE_CHECKING, Any, Final, Self, SupportsIndex, final
+from typing import Any, Final, Self, SupportsIndex, final
 
 from kvorum.client import limits
 from kvorum.client.errors import (
@@ -29,9 +29,7 @@ from kvorum.client.recipes.reads import Reads, includes
 from kvorum.client.results import KeyValue
 from kvorum.errors import ABORTED, ERR_TOO_MANY_OPS, FAILED_PRECONDITION
 from kvorum.runtime.backoff import backoff
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final

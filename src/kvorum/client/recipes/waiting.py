@@ -12,7 +12,7 @@ import re
 import weakref
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import (
@@ -30,10 +30,8 @@ from kvorum.client.transport.connection import NO_TLS
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.transport.ends import is_unavailable
 from kvorum.client.watch import Event
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
-    from kvorum.client.transport.session import ClientSession
+lazy from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
 _TLS_REFUSAL: Final = re.compile(rf"_alert_\w*(certificate|unknown_ca)|record_layer_failure|{NO_TLS}")

@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable
 from functools import cache
 from typing import Any, Final, final
+lazy import ctypes
 
 from kvorum.client import limits
 from kvorum.client.threads import forks
@@ -102,8 +103,6 @@ class _ForkHandlers:
     """The handlers of ``pthread_atfork``. None runs in the child, which ``forks.generation`` notices."""
 
     def __init__(self, pause: Callable[[], None], resume: Callable[[], None]) -> None:
-        import ctypes
-
         self._pause: Final = pause
         self._process: Final = os.getpid()
         self._library: Final = ctypes.CDLL(None)

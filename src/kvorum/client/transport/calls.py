@@ -5,17 +5,15 @@ import sys
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import error_of
 from kvorum.client.threads import forks
 from kvorum.errors import OK
 from kvorum.net.http2.client import ClientCall, End
-
-if TYPE_CHECKING:
-    from kvorum.client.transport.connection import MemberConnection
-    from kvorum.proto.rpc_pb2 import TxnRequest
+lazy from kvorum.client.transport.connection import MemberConnection
+lazy from kvorum.proto.rpc_pb2 import TxnRequest
 
 
 @final

@@ -2,14 +2,12 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.runtime.backoff import backoff
-
-if TYPE_CHECKING:
-    from kvorum.client.transport.calls import SingleCall
-    from kvorum.client.transport.connection import MemberConnection
+lazy from kvorum.client.transport.calls import SingleCall
+lazy from kvorum.client.transport.connection import MemberConnection
 
 _SLOTS_PER_SECOND: Final = 100
 _BRIEF_REFUSALS: Final = 30

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, final
+from typing import Final, NamedTuple, final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -41,10 +41,7 @@ from kvorum.errors import (
 )
 from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.threads.portal import Portal
-
+lazy from kvorum.client.threads.portal import Portal
 
 MORE_FIELDS: Final[ContextVar[bytes]] = ContextVar("more_fields", default=b"")
 """Header fields for all calls of the current task. The console names its browser with them."""

@@ -2,13 +2,17 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.errors import GRPC_NAMES, OK, EtcdError
 from kvorum.net.http2.frames import encode_fields
 
 if TYPE_CHECKING:
-    from opentelemetry.trace import Span, Tracer
+    from opentelemetry.trace import Span
+    from opentelemetry.trace import Tracer as Tracer
+else:  # so that signatures can be inspected without OpenTelemetry
+    type Span = Any
+    type Tracer = Any
 
 
 @final
@@ -16,7 +20,7 @@ class CallTracing:
     """Creates a span for each call, and tells the member the trace that the call belongs to."""
 
     def __init__(self, tracer: Tracer) -> None:
-        from opentelemetry import propagate, trace  # the program that has a tracer has this package, too
+        from opentelemetry import propagate, trace  # a program that has a tracer has them
 
         self._tracer: Final = tracer
         self._kind: Final = trace.SpanKind.CLIENT

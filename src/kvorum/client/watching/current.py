@@ -1,7 +1,7 @@
 """The watch below ``on_change(current=True)``, which needs no history."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
@@ -12,9 +12,7 @@ from kvorum.client.transport.calls import ClientStream
 from kvorum.client.watch import AsyncWatch, Event
 from kvorum.errors import UNAVAILABLE
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 
 async def read_all(client: AsyncClient, keys: KeyRange) -> tuple[int, list[KeyValue]]:

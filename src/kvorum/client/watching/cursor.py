@@ -1,13 +1,11 @@
 """How far a watch has got, and which progress it has asked for. Nothing here does I/O."""
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.watch import Event
+lazy from kvorum.client.watch import Event
 
 ALL_WATCHES: Final = -1
 """The watch ID in the response to a request for progress."""

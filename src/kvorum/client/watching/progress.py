@@ -10,7 +10,7 @@ member with a read, and moves if that fails.
 import asyncio
 import re
 import weakref
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, PermissionDeniedError
@@ -20,10 +20,8 @@ from kvorum.client.transport.ends import is_unavailable
 from kvorum.client.transport.health import read_at_member
 from kvorum.errors import RESOURCE_EXHAUSTED
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.transport.session import ClientSession
-    from kvorum.client.watch import AsyncWatch
+lazy from kvorum.client.transport.session import ClientSession
+lazy from kvorum.client.watch import AsyncWatch
 
 _FIRST_RELIABLE: Final = (3, 5, 13)
 _RELIABLE: Final[weakref.WeakKeyDictionary[MemberConnection, bool]] = weakref.WeakKeyDictionary()

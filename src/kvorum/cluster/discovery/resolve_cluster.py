@@ -13,6 +13,7 @@ from dataclasses import replace
 from kvorum.base.urls import format_cluster, parse_cluster
 from kvorum.config.settings import Config, ConfigError
 from kvorum.telemetry.logging import Logger
+lazy from kvorum.cluster.discovery import dns_bootstrap, v2, v3
 
 
 async def prepare_initial_cluster(
@@ -30,8 +31,6 @@ async def prepare_initial_cluster(
         token = config.discovery or config.discovery_token
         return replace(config, initial_cluster=alone, initial_cluster_token=token)
     if config.discovery_srv:
-        from kvorum.cluster.discovery import dns_bootstrap
-
         return await dns_bootstrap.prepare_initial_cluster(config, log, environment)
     return config
 
@@ -53,13 +52,9 @@ async def wait_for_members(config: Config, member_id: int, log: Logger) -> Confi
         ConfigError: The registered members do not form a valid cluster.
     """
     if config.discovery:
-        from kvorum.cluster.discovery import v2
-
         client = v2.http_client(config.discovery_proxy, log)
         cluster = await v2.V2Discovery(config.discovery, member_id, client, log).join(config.initial_cluster)
     elif config.discovery_endpoints:
-        from kvorum.cluster.discovery import v3  # imported late, because most members do not need it
-
         log.info("Bootstrapping cluster using v3 discovery.")
         cluster = await v3.join(config, member_id, log)
     else:
@@ -73,8 +68,6 @@ async def fetch_members(config: Config, log: Logger) -> str:
     Raises:
         DiscoveryError: The members cannot be found.
     """
-    from kvorum.cluster.discovery import v2
-
     client = v2.http_client(config.discovery_proxy, log)
     return await v2.V2Discovery(config.discovery, 0, client, log).look_up()
 

@@ -14,6 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple, final
 
+lazy from google.protobuf.json_format import MessageToDict
+
 from kvorum.config.settings import Config
 from kvorum.member.integrity import advice
 from kvorum.member.integrity.conclusions import conclude, listens_elsewhere
@@ -102,8 +104,6 @@ class RepairReporter:
 
     async def answer(self, _request: HttpRequest) -> HttpResponse:
         """Answer ``/self-repair``. A member without a node cannot know whether authentication is enabled."""
-        from google.protobuf.json_format import MessageToDict  # imported late, because few ask for this
-
         is_root = self.node is not None and not self.node.auth.store.enabled
         status = await self.status(is_root=is_root)
         status.problems.extend(problem_messages(self.problems, self.problems.now(), is_root=is_root))

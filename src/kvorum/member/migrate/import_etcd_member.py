@@ -60,6 +60,7 @@ from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import WalError
 from kvorum.storage.wal.segments import LOCK_NAME
 from kvorum.telemetry.logging import Logger, hex_id
+lazy from kvorum.member.migrate.v2_replay import ReplayError, replay
 
 _VERSION_2: Final = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"2\.')
 """The cluster version in the v2 tree of a snapshot."""
@@ -272,8 +273,6 @@ class _Conversion:
 
     def _catch_up(self, log: MemberLog) -> tuple[int, int]:
         """Bring v2 tree, members and configuration to the database's index. Returns index and revision."""
-        from kvorum.member.migrate.v2_replay import ReplayError, replay  # few starts need it
-
         metadata, _, snapshot, entries = log
         path = str(self._target)
         store = Store.open(path, clock=time.monotonic)

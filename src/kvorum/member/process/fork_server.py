@@ -24,6 +24,7 @@ from kvorum.member.process import clock_steps
 from kvorum.member.process.parent_exit import remove_at_end
 from kvorum.runtime import garbage
 from kvorum.runtime.system import kept_files
+lazy from kvorum.runtime import failpoint
 
 LENGTH_BYTES: Final = 4
 NUMBER_BYTES: Final = 8
@@ -127,8 +128,6 @@ def _tell(pipe: int, number: int) -> None:
 
 def _become(arguments: list[str], env: dict[str, str], directory: str, standard: Sequence[int]) -> None:
     """Set up the fork like a new process."""
-    from kvorum.runtime import failpoint
-
     for number, descriptor in enumerate(standard):
         os.dup2(descriptor, number)
         os.close(descriptor)

@@ -38,6 +38,7 @@ from kvorum.storage.wal.errors import WalError
 from kvorum.telemetry.log_outputs import STREAMS
 from kvorum.telemetry.logging import CONSOLE, Logger
 from kvorum.telemetry.problem_kinds import KINDS
+lazy from kvorum.member.serving import gofail
 
 SWITCH_INTERVAL_SECONDS: Final = 0.0005
 """How long a busy loop may keep the interpreter from the WAL's thread, which is about to acknowledge a
@@ -75,8 +76,6 @@ def run(config: Config, log: Logger, ready: Callable[[Config], None] | None = No
         factory = None
     failpoints_at = os.environ.get("GOFAIL_HTTP", "")
     if failpoints_at:
-        from kvorum.member.serving import gofail
-
         gofail.serve(failpoints_at)
     faulthandler.enable()  # print the stacks at a crash that no damaged database explains
     sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)

@@ -3,7 +3,7 @@
 import secrets
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum import __version__
 from kvorum.api.audit.file import AuditFile
@@ -28,9 +28,7 @@ from kvorum.storage.v2.store import V2Store
 from kvorum.storage.v2.tables import EVENT_TABLE, NODE_TABLE
 from kvorum.storage.wal.writer import WalWriter
 from kvorum.telemetry.work_kinds import REFUSAL_KINDS
-
-if TYPE_CHECKING:
-    from kvorum.archive.archiver import Archiver
+lazy from kvorum.archive.archiver import Archiver
 
 _LEASES: Final = "leases"
 _OTHER_TABLES: Final = {

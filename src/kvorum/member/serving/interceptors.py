@@ -21,6 +21,7 @@ from kvorum.net.metering import Meter
 from kvorum.server.node import Node
 from kvorum.server.observe.durations import Durations
 from kvorum.telemetry.logging import Logger
+lazy from kvorum.api.audit.calls import AuditLog
 
 
 @final
@@ -44,8 +45,6 @@ class MemberInterceptors:
         requests = KvRequests(config.max_txn_ops)
         audit = None
         if audit_file is not None:
-            from kvorum.api.audit.calls import AuditLog  # imported late, because few members need it
-
             audit = AuditLog(audit_file, callers, requests, node.lessor)
             node.leases.observe_expiry = audit.expiry
         self.meter: Final = Meter()

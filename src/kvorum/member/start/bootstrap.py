@@ -60,6 +60,7 @@ from kvorum.storage.wal.segments import DirectoryLock
 from kvorum.storage.wal.wal import Wal
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.metrics import histogram
+lazy from kvorum.member.migrate import copied_backup, force_new_cluster
 
 
 class BootstrapError(Exception):
@@ -348,8 +349,6 @@ class Bootstrap:
 
     def _restore_copied_backup(self, *, may_restore: bool) -> None:
         """Create a log for a database that has none, if it is a backup and the flags ask for that."""
-        from kvorum.member.migrate import copied_backup  # imported late, because few starts need it
-
         config = self._config
         folders = MemberFolders(config.member_path, config.wal_path)
         backup = copied_backup.find_backup(folders) if may_restore else None
@@ -491,8 +490,6 @@ class Bootstrap:
         self, recovered: Recovered, store: Store, conf_state: ConfState, cluster: Cluster
     ) -> Recovered:
         """Carry out ``--force-new-cluster``, by which the operator also accepts a loss of entries."""
-        from kvorum.member.migrate import force_new_cluster  # few starts need it
-
         config = self._config
         return force_new_cluster.remove_other_members(
             recovered,

@@ -6,7 +6,7 @@ Source: etcd ``client/pkg/fileutil`` (TouchDirAll).
 import os
 import stat
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.base.golang import quote
 from kvorum.base.presence import exists
@@ -18,9 +18,7 @@ from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.telemetry.logging import Logger
-
-if TYPE_CHECKING:
-    from kvorum.member.start.bootstrap import MemberParts
+lazy from kvorum.member.start.bootstrap import MemberParts
 
 PRIVATE_MODE: Final = 0o700
 

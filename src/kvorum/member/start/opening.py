@@ -26,6 +26,7 @@ from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.runtime.tasks import Tasks
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.telemetry.logging import Logger
+lazy from kvorum.member.start.listed_peers import check_name
 
 
 @final
@@ -95,8 +96,6 @@ class Opening:
             self._archiving.has_joined()
         parts = self.bootstrap.begin(joined)
         if config.follows_peers:
-            from kvorum.member.start.listed_peers import check_name  # late, because few members need it
-
             with ExitStack() as on_failure:
                 on_failure.callback(parts.close)
                 check_name(config.name, parts.cluster)

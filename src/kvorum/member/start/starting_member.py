@@ -17,6 +17,8 @@ from kvorum.member.tokens import Tokens
 from kvorum.runtime.system.build import COMMIT
 from kvorum.storage.wal import segments
 from kvorum.telemetry.logging import Logger
+lazy from kvorum.member.archiving import Archiving
+lazy from kvorum.member.process.mlock import lock_memory
 
 
 @final
@@ -28,8 +30,6 @@ class StartingMember:
         self.services: Final = services
         self.ports: Final = ports
         if config.memory_mlock:
-            from kvorum.member.process.mlock import lock_memory  # imported late, because few members need it
-
             lock_memory()
         self.traces: Traces | None = None
         if config.enable_distributed_tracing:
@@ -43,8 +43,6 @@ class StartingMember:
         self.rate_limits: Final = read_rules(config.rate_limits) if config.rate_limits else {}
         self.archiving = None
         if config.archive_url:
-            from kvorum.member.archiving import Archiving  # imported late, because few members need it
-
             self.archiving = Archiving(config)
         self.audit: Final = open_audit_log(config, log)
         if self.audit is not None:  # before the ports, so that it is closed after the last call

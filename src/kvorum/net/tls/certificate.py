@@ -4,10 +4,12 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, final
 
+lazy from cryptography import x509
+
 from kvorum.base.golang import quote
 from kvorum.net.tls import hosts
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiry_of_parsed
-from kvorum.net.tls.lazy_x509 import load_certificate, x509
+from kvorum.net.tls.parsing import load_certificate
 
 CACHED_CERTIFICATES: Final = 64
 """Parsed certificates that are kept, because a client's connections all show the same. No verdict is kept."""

@@ -13,6 +13,9 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any, Final, cast, final
 
+lazy import dns.exception
+lazy import dns.resolver
+
 from kvorum.base.golang import quote
 from kvorum.net.host_names import addresses, look_up
 from kvorum.net.tls.certificate import Certificate, go_strings
@@ -137,9 +140,6 @@ def _dns_names(address: str) -> list[str]:
 
     In Kubernetes, a pod has a name for each of its services.
     """
-    import dns.exception  # loaded late, because few members need it
-    import dns.resolver
-
     try:
         return [record.to_text().rstrip(".") for record in dns.resolver.resolve_address(address)]
     except dns.exception.DNSException:

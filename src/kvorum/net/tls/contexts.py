@@ -12,16 +12,16 @@ Source: etcd ``client/pkg/transport/listener.go``, ``client/pkg/tlsutil``; Go ``
 """
 
 import ssl
-from typing import TYPE_CHECKING, Any, Final, cast, final
+from typing import Any, Final, cast, final
 
 from kvorum.net.tls.certificate import go_strings
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_of_chain
 from kvorum.net.tls.files import load_pair, machine_authorities, read_certificates, read_file
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.names import check_cipher_suites, check_versions, set_cipher_suites, set_versions
-
-if TYPE_CHECKING:
-    from kvorum.net.tls.trust.chains import Authorities
+lazy from kvorum.net.tls.trust.chain_link import ChainLink
+lazy from kvorum.net.tls.trust.chains import Authorities
+lazy from kvorum.net.tls.trust.verification import ClientContext, verify_clients
 
 ALPN: Final = ("h2", "http/1.1")
 """In order of preference, as in etcd. A load balancer offers both, and needs ``h2`` for gRPC."""
@@ -49,8 +49,6 @@ def server_context(info: TlsInfo) -> ServerContext:
     context.num_tickets = 0
     context.set_alpn_protocols(list(ALPN))
     if info.asks_for_certificates:
-        from kvorum.net.tls.trust.verification import verify_clients  # loads cryptography
-
         context.options |= ssl.OP_NO_TICKET
         verify_clients(context, _authorities(context, info, ssl.Purpose.CLIENT_AUTH), info)
     context.ends = expiries_of_chain(chain, info.cert_file, info.trusted_ca_file)
@@ -64,8 +62,6 @@ def client_context(
 
     Only a context that ``is_monitored`` has `loaded_expiries`, for which the files are parsed once more.
     """
-    from kvorum.net.tls.trust.verification import ClientContext  # loads cryptography
-
     context = (ssl.SSLContext if info.self_signed else ClientContext)(ssl.PROTOCOL_TLS_CLIENT)
     _prepare(context, info)
     context.check_hostname = False
@@ -119,9 +115,6 @@ def _authorities(context: ssl.SSLContext, info: TlsInfo, purpose: ssl.Purpose) -
     OpenSSL gets them too: a server's alerts depend on them, and it completes the own chain with them. A
     client's context gets no roots, because OpenSSL might send the wrong one of two with one name.
     """
-    from kvorum.net.tls.trust.chain_link import ChainLink  # loads cryptography
-    from kvorum.net.tls.trust.chains import Authorities
-
     if not info.trusted_ca_file:
         return Authorities(machine_authorities(purpose) if purpose == ssl.Purpose.SERVER_AUTH else [])
     certificates = read_certificates(info.trusted_ca_file)

@@ -11,9 +11,10 @@ from datetime import UTC, datetime
 from typing import Final
 
 from kvorum.net.tls.info import TlsError
-from kvorum.net.tls.lazy_x509 import load_certificate
+from kvorum.net.tls.parsing import load_certificate
 from kvorum.net.tls.pem import Block, as_file, blocks_of, damage_of, text_of
 from kvorum.runtime.system import regular_files
+lazy from kvorum.net.tls.trust.chain_link import ChainLink
 
 _READABLE_BY_OTHERS: Final = 0o004
 _LONGER_KEY: Final = "is too short; issue it again with an RSA key of at least 2048 bits, or an ECDSA key"
@@ -65,8 +66,6 @@ def read_certificates(path: str) -> list[bytes]:
 
 def unusable_certificates(path: str) -> dict[int, str]:
     """Return why certificates of a file cannot be in any chain, by their numbers from 1. Raises TlsError."""
-    from kvorum.net.tls.trust.chain_link import ChainLink  # loads cryptography
-
     reasons = (ChainLink(der).refusal(datetime.now(UTC)) for der in read_certificates(path))
     return {number: reason for number, reason in enumerate(reasons, 1) if reason}
 

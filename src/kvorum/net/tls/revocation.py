@@ -7,11 +7,12 @@ applies to every certificate. A file may have several lists.
 from contextlib import suppress
 from typing import Final, final
 
+lazy from cryptography import x509
+
 from kvorum.net.tls.certificate import Certificate
 from kvorum.net.tls.expiry.dates import CertificateExpiry
 from kvorum.net.tls.files import check_whole, read_file
 from kvorum.net.tls.info import TlsError
-from kvorum.net.tls.lazy_x509 import x509
 from kvorum.net.tls.pem import blocks_of
 
 _DER_SEQUENCE: Final = b"\x30"

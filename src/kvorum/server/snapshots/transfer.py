@@ -52,6 +52,7 @@ from kvorum.storage.snapshot.snap_file import encode_snap_file
 from kvorum.storage.v2.store import LoadedTree
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics, histogram
+lazy from kvorum.server.snapshots import small_backup
 
 MAX_OUTGOING_SNAPSHOTS: Final = 8
 """Snapshots being sent to members at once, and also those being downloaded by clients. Each needs a file as
@@ -377,8 +378,6 @@ class SnapshotSource:
         return _unnamed_file(tempfile.gettempdir(), self._export_bytes(), room)
 
     async def _export_backup(self) -> ExportedSnapshot:
-        from kvorum.server.snapshots import small_backup  # imported late, because a start does not need it
-
         async def export(file: BinaryIO) -> tuple[ExportResult, bytes]:
             applied = self._store.revision, self._store.applied.index
             await commit_applied(self._store)

@@ -21,7 +21,7 @@ member believes.
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.raft.confchange import Configuration
 from kvorum.raft.core import LEADER, Raft
@@ -38,9 +38,7 @@ from kvorum.raft.types import (
 )
 from kvorum.sim.platform.machine import WrittenBatch
 from kvorum.sim.trace import Trace, ViolationError
-
-if TYPE_CHECKING:
-    from kvorum.sim.member import Running, SimulatedMember
+lazy from kvorum.sim.member import Running, SimulatedMember
 
 
 def is_quorum(config: Configuration, members: set[int]) -> bool:

@@ -9,7 +9,7 @@ import asyncio
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from google.protobuf.message import Message as ProtobufMessage
 
@@ -20,10 +20,8 @@ from kvorum.sim.checkers.responses import Operation
 from kvorum.sim.clients.workload import Workload
 from kvorum.sim.services import Call, new_connection
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
-
-if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
-    from kvorum.sim.member import Running, SimulatedMember
+lazy from kvorum.sim.cluster import SimulatedCluster
+lazy from kvorum.sim.member import Running, SimulatedMember
 
 METHODS: Final = {
     "put": "/etcdserverpb.KV/Put",

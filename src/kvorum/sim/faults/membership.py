@@ -9,7 +9,7 @@ members reject its messages.
 import json
 import random
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import Change, MemberInfo
@@ -25,9 +25,7 @@ from kvorum.raft.types import (
 )
 from kvorum.sim.member import Running, SimulatedMember
 from kvorum.sim.parts import InjectedMemoryError
-
-if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
+lazy from kvorum.sim.cluster import SimulatedCluster
 
 MOST_MEMBERS: Final = 5
 MOST_EVER: Final = 9

@@ -7,13 +7,11 @@ overlap, and a majority may be down for a while. After the storm everything is r
 import errno
 import random
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvorum.sim.faults.membership import MembershipFaults
 from kvorum.sim.member import SimulatedMember
-
-if TYPE_CHECKING:
-    from kvorum.sim.cluster import SimulatedCluster
+lazy from kvorum.sim.cluster import SimulatedCluster
 
 
 class Nemesis:

@@ -12,14 +12,12 @@ import random
 import sys
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import Any, Final, final
 
 from kvorum.net.sockets import TCP_KEEPALIVE_SECONDS
 from kvorum.sim.platform.process import Process
-
-if TYPE_CHECKING:
-    from kvorum.sim.member import SimulatedMember
-    from kvorum.sim.platform.network import Network
+lazy from kvorum.sim.member import SimulatedMember
+lazy from kvorum.sim.platform.network import Network
 
 AGAIN_SECONDS: Final = 0.2
 """Shortest delay before TCP retransmits lost data."""

@@ -42,6 +42,8 @@ from kvorum.storage.snapshot.schema import (
     with_storage_version,
     without_v3,
 )
+lazy from kvorum.storage.snapshot.v2_buckets import write_v2
+lazy from kvorum.storage.v2 import dump
 
 
 @dataclass(frozen=True)
@@ -112,8 +114,6 @@ def export_in_steps(
             records = with_storage_version(records, view.get(b"cluster", CLUSTER_VERSION))
         yield from writer.bucket_in_steps(bucket, in_batches(records))
     if with_v2:
-        from kvorum.storage.snapshot.v2_buckets import write_v2  # imported late, as in ``v2_tree``
-
         yield from write_v2(view, writer)
 
 
@@ -125,8 +125,6 @@ def v2_tree(view: CommittedReader, form: str) -> bytes:
     """
     if form == "none":
         return b""
-    from kvorum.storage.v2 import dump  # imported late, because imports are half of a small backup's cost
-
     v2 = (
         dump.pack_records(view) if form == "records" else dump.save_json(view, members_only=form == "members")
     )

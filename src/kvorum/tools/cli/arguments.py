@@ -8,7 +8,7 @@ libraries, ``parse`` refuses the words that a command would ignore.
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import Any, Final, final
 
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, MIN_INT64, quote
 from kvorum.config.flags import BOOL, LIST, Flag
@@ -16,9 +16,7 @@ from kvorum.config.stray_text import stray_text_warnings
 from kvorum.config.typos import character_hint, flag_hint
 from kvorum.telemetry.redaction import HIDDEN
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
-
-if TYPE_CHECKING:
-    from kvorum.telemetry.logging import Logger
+lazy from kvorum.telemetry.logging import Logger
 
 HELP_FLAGS = ("-h", "--help")
 _NEAR: Final = 2

@@ -21,6 +21,7 @@ from kvorum.tools.cli.completion import COMPLETE, candidates
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.late_imports import delay
 from kvorum.tools.cli.terminal import coloured, harmless_text
+lazy from kvorum.tools.cli.help import help_of
 
 Options = Callable[[], list[Flag]]
 
@@ -114,8 +115,6 @@ class Tool(NamedTuple):
         if not path and not line.help and values_of(line.flags, node.options)["version"]:
             return self._run(["version"])
         if line.help or node.commands:
-            from kvorum.tools.cli.help import help_of  # imported late, because other commands do not need it
-
             sys.stdout.write(help_of(self, node, program, " ".join(path)))
             return 0
         command = next(command for command in self.commands if command.name == " ".join(path))

@@ -11,6 +11,7 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from fractions import Fraction
 from typing import Final
+lazy from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from kvorum.base.utc import time_text, utc_time
 
@@ -158,8 +159,6 @@ def _zone(word: str) -> tuple[tzinfo | None, str]:
 
 
 def _named_zone(key: str) -> tzinfo | None:
-    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError  # imported late, because few calls need it
-
     try:
         return ZoneInfo(key)
     except ZoneInfoNotFoundError, ValueError, OSError:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
+lazy import ctypes
 
 from kvorum.base.golang import quote
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
@@ -40,8 +41,6 @@ def run_child(
     words = [os.fsdecode(word) for word in command]
     prepare = None
     if ends_with_parent and sys.platform == "linux":
-        import ctypes  # imported late, because only ``lock`` needs it
-
         prepare = partial(ctypes.CDLL(None).prctl, _PR_SET_PDEATHSIG, ctypes.c_ulong(_SIGKILL))
     try:
         child = subprocess.Popen(

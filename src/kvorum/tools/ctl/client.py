@@ -8,7 +8,7 @@ import asyncio
 import time
 from collections.abc import Coroutine, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import Any, Final, final
 
 from google.protobuf.message import Message
 
@@ -29,12 +29,9 @@ from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, Ctl
 from kvorum.tools.cli.late_imports import catch_up
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.settings import Settings
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
-    from kvorum.diagnosis.members import LocatedMember
-    from kvorum.tools.ctl.watch import ResponseWatch
-
+lazy from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.diagnosis.members import LocatedMember, locate
+lazy from kvorum.tools.ctl.watch import ResponseWatch
 
 _SHORTEST_KEEPALIVE_SECONDS: Final = 10.0
 """Members close connections whose PINGs are less than 5 s apart."""
@@ -155,15 +152,11 @@ class Client:
 
     def before_login(self) -> AsyncClient:
         """Return the same client, which logs in with its first call."""
-        from kvorum.client.asynchronous import AsyncClient  # imported here, because few commands need it
-
         catch_up()
         return AsyncClient._of(self._session, self._seconds)
 
     def locate(self) -> list[LocatedMember]:
         """Return the members that have started, each with an endpoint that answers. Raises CallError."""
-        from kvorum.diagnosis.members import locate  # imported here, because few commands need it
-
         settings = self._session._settings
         has_tls = settings.connection.context is not None
         located = self.run(locate(self.for_recipes(), settings.addresses, has_tls=has_tls))
@@ -222,8 +215,6 @@ class Client:
 
     def watch(self, request: pb.WatchCreateRequest) -> ResponseWatch:
         """Return a watch that survives broken streams. It begins with ``responses``. Raises CallError."""
-        from kvorum.tools.ctl.watch import ResponseWatch  # imported here, because few commands need it
-
         self._check_size(pb.WatchRequest(create_request=request))
         return ResponseWatch(self._session, request, self._seconds)
 

@@ -2,7 +2,7 @@
 
 import os
 import sys
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.telemetry.redaction import HIDDEN
@@ -13,9 +13,9 @@ from kvorum.tools.ctl.examples import DETAILS, EXAMPLES
 from kvorum.tools.ctl.session import Session, StandardStreams
 from kvorum.tools.ctl.settings import GLOBAL_NAMES, NAMES, Settings, global_options, settings_of
 from kvorum.tools.ctl.table import COMMANDS, GROUPS
-
-if TYPE_CHECKING:
-    from kvorum.telemetry.logging import Logger
+lazy from kvorum.telemetry.log_outputs import FdOutput
+lazy from kvorum.telemetry.logging import Logger
+lazy from kvorum.tools.ctl.commands import offline
 
 _LATE_MODULES: Final = (
     "google.protobuf.internal.python_message",  # unused beside the compiled parser
@@ -33,17 +33,12 @@ def _prepare(line: ParsedCommand) -> None:
 
 
 def _logger() -> Logger:
-    from kvorum.telemetry.log_outputs import FdOutput  # imported late, because commands hardly ever log
-    from kvorum.telemetry.logging import Logger
-
     return Logger([FdOutput(2)])
 
 
 def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int | None:
     """Run a command with a session, the words and the command's own flags."""
     if command.is_legacy or params.get("data_dir"):
-        from kvorum.tools.ctl.commands import offline
-
         return offline.run(line)
     given = frozenset(name.replace("-", "_") for name, _ in line.flags)
     streams = StandardStreams()

@@ -9,6 +9,8 @@ import os
 import stat
 import sys
 from typing import Final, final
+lazy import getpass
+lazy import select
 
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 
@@ -90,8 +92,6 @@ def _has_terminal() -> bool:
 def _has_input() -> bool:
     """Return whether stdin is a pipe or a file, or a terminal with a line that getpass would discard."""
     if sys.stdin.isatty():
-        import select  # imported late, because most commands ask for nothing
-
         return os.name != "nt" and bool(select.select([sys.stdin], [], [], 0)[0])
     try:
         return not stat.S_ISCHR(os.fstat(sys.stdin.fileno()).st_mode)  # xargs gives its commands /dev/null
@@ -100,8 +100,6 @@ def _has_input() -> bool:
 
 
 def _ask_terminal(prompt: str, code: int) -> str:
-    import getpass  # imported late, because most commands ask for nothing
-
     try:
         return getpass.getpass(prompt)
     except EOFError:

@@ -19,6 +19,7 @@ from kvorum.tools.cli.text_table import render
 from kvorum.tools.ctl import response_format
 from kvorum.tools.ctl.response_format import enum_name, to_plain
 from kvorum.tools.ctl.session import StandardStreams
+lazy from kvorum.base.go_json import json_text
 
 
 class Health(NamedTuple):
@@ -300,8 +301,6 @@ class JsonPrinter(Printer):
         self._json(items or None)  # Go prints an empty list as null
 
     def _json(self, value: object) -> None:
-        from kvorum.base.go_json import json_text  # imported late, because other formats do not need it
-
         self.line(json_text(value))
 
 

@@ -8,18 +8,17 @@ import os
 import sys
 from collections.abc import Iterable
 from functools import cached_property
-from typing import TYPE_CHECKING, BinaryIO, Final, final
+from typing import BinaryIO, Final, final
+lazy from shutil import get_terminal_size
+
+lazy from google.protobuf.message import Message
 
 from kvorum.tools.cli.terminal import harmless, harmless_text, is_terminal
 from kvorum.tools.ctl.passwords import Passwords
 from kvorum.tools.ctl.settings import Settings
-
-if TYPE_CHECKING:  # ``version`` and the help need neither messages nor connections, so they start sooner
-    from google.protobuf.message import Message
-
-    from kvorum.proto import rpc_pb2 as pb
-    from kvorum.tools.ctl.client import Client, ResponseStream
-    from kvorum.tools.ctl.printers import Printer
+lazy from kvorum.proto import rpc_pb2 as pb
+lazy from kvorum.tools.ctl.client import Client, ResponseStream
+lazy from kvorum.tools.ctl.printers import Printer, TerminalPrinter, printer_of
 
 
 @final
@@ -46,8 +45,6 @@ class StandardStreams:
         """Return the width of the terminal, or 0 if stdout is a file or a pipe."""
         if not is_terminal(sys.stdout):
             return 0
-        from shutil import get_terminal_size  # imported late, because scripts do not need it
-
         return get_terminal_size().columns
 
     def read(self) -> bytes:
@@ -114,8 +111,6 @@ class Session:
     @cached_property
     def printer(self) -> Printer:
         """Return the printer for ``--write-out``. Raises CtlError for an unknown format."""
-        from kvorum.tools.ctl.printers import TerminalPrinter, printer_of
-
         settings, streams = self._settings, self.streams
         if "write_out" not in self.given and streams.columns():
             return TerminalPrinter(streams, hexadecimal=settings.hex)
@@ -136,8 +131,6 @@ class Session:
 
     def range(self, request: pb.RangeRequest) -> pb.RangeResponse:
         """Read keys."""
-        from kvorum.proto import rpc_pb2 as pb
-
         return self.call("KV/Range", request, pb.RangeResponse)
 
     def stream[R: Message](self, method: str, request: Message, response: type[R]) -> ResponseStream[R]:
@@ -157,8 +150,6 @@ class Session:
     @cached_property
     def client(self) -> Client:
         """The client, for streams and other direct uses."""
-        from kvorum.tools.ctl.client import Client
-
         self._client = Client(self.settings)
         return self._client
 

@@ -5,10 +5,12 @@ import re
 import sys
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
+lazy import asyncio
 
 from kvorum.base.duration import SECOND, Duration
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, Flag
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+lazy from kvorum.cluster.discovery import srv
 
 NAMES: Final = ("kvorumctl", "etcdctl")
 """The names of the program."""
@@ -119,10 +121,6 @@ def discovered_endpoints(domain: str, service_name: str, insecure: bool) -> list
     Raises:
         CtlError: There are no records.
     """
-    import asyncio  # imported late, because other commands do not need them
-
-    from kvorum.cluster.discovery import srv
-
     try:
         names = srv.Resolver(os.environ)
         found = asyncio.run(srv.client_endpoints(names, domain, service_name))

@@ -20,6 +20,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+lazy import asyncio
 
 from crc32c import crc32c
 
@@ -50,6 +51,8 @@ from kvorum.storage.snapshot.schema import KEY, META, STORAGE_VERSION, SchemaErr
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.utl.datadir import DataDir
+lazy from kvorum.runtime.helpers import process
+lazy from kvorum.tools.utl.stopped_member import with_its_log
 
 _CONNECT_SECONDS: Final = 2.0
 _DAMAGE: Final = (BboltError, SchemaError, ValueError, IndexError)
@@ -86,8 +89,6 @@ def as_bbolt(path: Path, folder: Path | None = None) -> Iterator[Path]:
         OSError: The file cannot be read.
     """
     if data := DataDir.around(path):
-        from kvorum.tools.utl.stopped_member import with_its_log
-
         with with_its_log(data, folder) as whole, _exported(whole, folder) as file:
             yield file
     else:
@@ -100,10 +101,6 @@ def _exported(path: Path, folder: Path | None) -> Iterator[Path]:
     if not is_lmdb_file(str(path)):
         yield path
         return
-    import asyncio  # imported late, because a backup needs none of these
-
-    from kvorum.runtime.helpers import process
-
     require_64_bits()
     with tempfile.NamedTemporaryFile(prefix="kvorumutl-", dir=folder) as file:
         arguments = ["none", *map(str, (path, INITIAL_MAP_BYTES, 0, 0, file.fileno()))]

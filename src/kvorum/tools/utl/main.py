@@ -42,6 +42,20 @@ from kvorum.tools.utl.datadir import DataDir, DataDirError
 from kvorum.tools.utl.examples import EXAMPLES
 from kvorum.tools.utl.piped_backup import backup_file, backup_name, is_piped
 from kvorum.tools.utl.reservation import describe, reserving
+lazy from kvorum.archive.catalogue import Target
+lazy from kvorum.archive.names import cluster_of
+lazy from kvorum.tools.cli.typed_time import parse_time
+lazy from kvorum.tools.utl import archive, prune
+lazy from kvorum.tools.utl.convert import convert_directory, convert_to_etcd
+lazy from kvorum.tools.utl.directory_backup import back_up_directory
+lazy from kvorum.tools.utl.dump_keys import Selection, dump_history, dump_keys
+lazy from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
+lazy from kvorum.tools.utl.maintenance import check_migration, defragment, hash_file
+lazy from kvorum.tools.utl.prune import prune_options
+lazy from kvorum.tools.utl.repair.command import repair_options, run_repair
+lazy from kvorum.tools.utl.status import read_status
+lazy from kvorum.tools.utl.stopped_member import check_log_alone, stopped_member
+lazy from kvorum.tools.utl.verify import verify_data_dir
 
 Words = Sequence[str]
 Params = Mapping[str, Any]
@@ -173,8 +187,6 @@ def _only(params: Params, *formats: str) -> bool:
 
 def _status(words: Words, params: Params) -> None:
     """Print revision, keys, size, hash and log indexes of a member."""
-    from kvorum.tools.utl.status import read_status
-
     status = read_status(_data_dir(_path(words), params))
     shown = asdict(status)
     names = [name.replace("_", " ") for name in shown]
@@ -188,8 +200,6 @@ def _status(words: Words, params: Params) -> None:
 
 def _verify(words: Words, params: Params) -> int:
     """Check all files. Returns the exit code."""
-    from kvorum.tools.utl.verify import verify_data_dir
-
     data = _data_dir(_path(words), params)
     as_json = _only(params, "simple", "json")
     with data.stopped(), ProgressLine("Verifying", form="{} records".format) as progress:
@@ -214,23 +224,17 @@ def _verify(words: Words, params: Params) -> int:
 
 
 def _repair_options() -> list[Flag]:
-    from kvorum.tools.utl.repair.command import repair_options
-
     return repair_options()
 
 
 def _repair(words: Words, params: Params) -> None:
     """Write a new directory from a damaged one."""
-    from kvorum.tools.utl.repair.command import run_repair
-
     data = _data_dir(_path(words), params)
     _required(params, "out")
     run_repair(data, params, as_json=_only(params, "simple", "json"))
 
 
 def _dump_wal_options() -> list[Flag]:
-    from kvorum.tools.utl.dump_wal import ENTRY_TYPES
-
     return [
         *_directory_options(),
         Flag("start-index", INT, "0", "start at this entry"),
@@ -242,9 +246,6 @@ def _dump_wal_options() -> list[Flag]:
 
 def _dump_wal(words: Words, params: Params) -> None:
     """Print the log."""
-    from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
-    from kvorum.tools.utl.stopped_member import check_log_alone
-
     types = frozenset(filter(None, params["entry_type"].split(",")))
     unknown = sorted(types - frozenset(ENTRY_TYPES))
     if unknown:
@@ -270,9 +271,6 @@ def _dump_keys_options() -> list[Flag]:
 
 def _dump_keys(words: Words, params: Params) -> None:
     """Print the keys."""
-    from kvorum.tools.utl.dump_keys import Selection, dump_history, dump_keys
-    from kvorum.tools.utl.stopped_member import stopped_member
-
     as_json = _only(params, "simple") if params["history"] else _only(params, "simple", "json")
     prefix = os.fsencode(params["prefix"])
     chosen = Selection(prefix, params["rev"], params["limit"], params["keys_only"], as_json)
@@ -287,9 +285,6 @@ def _hash_options() -> list[Flag]:
 
 def _hashkv(words: Words, params: Params) -> None:
     """Print the hash of the keys in a member's directory or in a backup."""
-    from kvorum.tools.utl.maintenance import hash_file
-    from kvorum.tools.utl.stopped_member import stopped_member
-
     path = _path(words)
     data = _data_dir(path, params)
     if own := DataDir.around(path):
@@ -330,8 +325,6 @@ def _defrag_options() -> list[Flag]:
 
 def _defrag(words: Words, params: Params) -> None:
     """Free the disk space of deleted data."""
-    from kvorum.tools.utl.maintenance import defragment
-
     _required(params, "data-dir")
     path = params["data_dir"]
     try:
@@ -352,8 +345,6 @@ def _migrate_options() -> list[Flag]:
 
 def _migrate(words: Words, params: Params) -> None:
     """Say that the files of Kvorum are the same for every release."""
-    from kvorum.tools.utl.maintenance import check_migration
-
     _required(params, "data-dir", "target-version")
     print(check_migration(_data_dir(Path(params["data_dir"]), params), params["target_version"]))
 
@@ -371,8 +362,6 @@ def _convert_options() -> list[Flag]:
 
 def _convert(words: Words, params: Params) -> None:
     """Convert the directory of a stopped etcd member for Kvorum, or the reverse."""
-    from kvorum.tools.utl.convert import convert_directory
-
     in_place = params["to_etcd"] and not params["out"] and not params["out_wal_dir"]
     _required(params, "data-dir", *(() if in_place else ("out",)))
     source, out = Path(params["data_dir"]), Path(params["out"])
@@ -389,8 +378,6 @@ def _convert(words: Words, params: Params) -> None:
 
 
 def _convert_to_etcd(data: DataDir, out: Path | None, params: Params) -> None:
-    from kvorum.tools.utl.convert import convert_to_etcd
-
     with ProgressLine(f"Converting {data.root}"):
         done = convert_to_etcd(data, out, params["out_wal_dir"], discards_v2=params["without_v2"])
     print(
@@ -425,8 +412,6 @@ def _backup_options() -> list[Flag]:
 
 def _backup(words: Words, params: Params) -> None:
     """Copy a member with its v2 keys into the directory of a new cluster."""
-    from kvorum.tools.utl.directory_backup import back_up_directory
-
     _required(params, "backup-dir", "data-dir")
     data, out = DataDir(Path(params["data_dir"]), params["wal_dir"]), Path(params["backup_dir"])
     try:
@@ -517,8 +502,6 @@ def _url(words: Words) -> str:
 
 
 def _archive_list(words: Words, params: Params) -> None:
-    from kvorum.tools.utl import archive
-
     archive.print_list(_url(words), as_json=_only(params, "simple", "json"))
 
 
@@ -532,21 +515,15 @@ def _archive_verify_options() -> list[Flag]:
 
 
 def _archive_verify(words: Words, params: Params) -> int:
-    from kvorum.tools.utl import archive
-
     as_json, keys = _only(params, "simple", "json"), params["archive_identity"]
     return 0 if archive.print_check(_url(words), keys, as_json=as_json, restores=params["restore"]) else 1
 
 
 def _prune_options() -> list[Flag]:
-    from kvorum.tools.utl.prune import prune_options
-
     return prune_options()
 
 
 def _archive_prune(words: Words, params: Params) -> int:
-    from kvorum.tools.utl import prune
-
     return prune.run_prune(_url(words), params, as_json=_only(params, "simple", "json"))
 
 
@@ -562,10 +539,6 @@ def _archive_restore_options() -> list[Flag]:
 
 def _archive_restore(words: Words, params: Params) -> None:
     """Restore a moment and print the result. An empty variable in a script must not mean the last change."""
-    from kvorum.archive.catalogue import Target
-    from kvorum.tools.cli.typed_time import parse_time
-    from kvorum.tools.utl import archive
-
     file, time = params["snapshot_file"], params["to_time"]
     if params["to_revision"] == 0:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--to-revision must be at least 1")
@@ -595,9 +568,6 @@ def _archive_restore(words: Words, params: Params) -> None:
 
 def _used_revisions(url: str, bump: int | None) -> list[tuple[int | None, int]]:
     """Return the last revision of each cluster in an archive, unless the user wants no bump."""
-    from kvorum.archive.names import cluster_of
-    from kvorum.tools.utl import archive
-
     timelines = [] if bump == 0 else archive.open_timelines(url)
     return [(cluster_of(each.files.name), each.end.revision) for each in timelines if each.end]
 

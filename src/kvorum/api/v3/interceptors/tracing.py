@@ -16,6 +16,8 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final, final
 
 from google.protobuf.message import DecodeError, Message
+lazy from opentelemetry.trace import SpanKind, StatusCode, set_span_in_context
+lazy from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from kvorum.base.duration import SECOND
 from kvorum.errors import (
@@ -124,8 +126,6 @@ class Traces(Interceptor):
     sees_every_end: ClassVar[bool] = True
 
     def __init__(self, provider: TracerProvider, *, traces_others: bool) -> None:
-        from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
-
         self._provider: Final = provider
         self._traces_others: Final = traces_others
         self._tracer: Final[Tracer] = provider.get_tracer("kvorum")
@@ -133,8 +133,6 @@ class Traces(Interceptor):
 
     def end(self, call: CallRecord) -> None:
         """Create the spans of a call, unless it is not traced."""
-        from opentelemetry.trace import SpanKind, StatusCode, set_span_in_context
-
         assert isinstance(call, GrpcCall)
         fields = {
             name: value

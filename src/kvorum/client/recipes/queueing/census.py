@@ -6,16 +6,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client.errors import CompactedError, PermissionDeniedError
 from kvorum.client.operations import Get, Txn, missing
 from kvorum.client.recipes.queueing.search import Search
 from kvorum.client.recipes.queueing.tickets import CLAIM, Ticket, Tickets, batches, ranges
 from kvorum.client.results import KeyValue
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 _RESTING: Final = ("ready", "later", "failed")
 

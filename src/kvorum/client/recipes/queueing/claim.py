@@ -8,7 +8,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError
@@ -19,9 +19,7 @@ from kvorum.client.recipes.queueing.tickets import CLAIM, Ticket, Tickets, reads
 from kvorum.client.recipes.waiting import is_deletion
 from kvorum.client.results import KeyValue, txn_result
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
 type Outcome = Callable[["AsyncClient", Ticket, int], Awaitable[Put]]

@@ -11,7 +11,7 @@ that starts its member for each run would never see a delay end.
 import math
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple, final
+from typing import Final, NamedTuple, final
 
 from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError
@@ -20,9 +20,7 @@ from kvorum.client.operations import Delete, Put, missing, mod_revision
 from kvorum.client.recipes.queueing.tickets import Tickets
 from kvorum.client.results import KeyValue
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError, NoSpaceError, PermissionDeniedError
@@ -19,9 +19,7 @@ from kvorum.client.recipes.queueing.search import Search
 from kvorum.client.recipes.queueing.tickets import Ticket, ranges
 from kvorum.client.recipes.waiting import Wait, is_deletion, now
 from kvorum.client.results import KeyValues
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final

@@ -13,7 +13,7 @@ can run beside new ones.
 import re
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.keys import KeyRange
@@ -21,9 +21,7 @@ from kvorum.client.operations import Comparison, Delete, Get, Operation, missing
 from kvorum.client.recipes.queueing.tickets import ORDER, Ticket, Tickets, item_name, ranges
 from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 _KEY: Final = re.compile(f"(items|taken|aside)/(?:~[0-9a-f]+-([0-9]+)-)?({ORDER})".encode())
 

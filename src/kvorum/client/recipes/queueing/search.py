@@ -8,7 +8,7 @@ import logging
 import math
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, NamedTuple, final
+from typing import Final, NamedTuple, final
 
 from kvorum.client import limits
 from kvorum.client.errors import NoSpaceError
@@ -21,9 +21,7 @@ from kvorum.client.recipes.waiting import Wait
 from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue, KeyValues
 from kvorum.client.watch import Event
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
 _LAST_PLACE: Final = 2**96 - 1

@@ -23,7 +23,7 @@ import re
 import weakref
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple, final
+from typing import Final, NamedTuple, final
 
 from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError, NoSpaceError, RequestTooLargeError
@@ -34,10 +34,8 @@ from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue, KeyValues, TxnResult, key_value
 from kvorum.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from kvorum.client.asynchronous import AsyncClient
-    from kvorum.client.transport.session import ClientSession
+lazy from kvorum.client.asynchronous import AsyncClient
+lazy from kvorum.client.transport.session import ClientSession
 
 ORDER: Final = "[0-9a-f]{8}-[0-9a-f]{16}-[0-9a-f]{8}"
 CLAIM: Final = b"/claim"

@@ -5,6 +5,7 @@ from importlib.util import find_spec
 from kvorum.console import limits
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
+lazy from kvorum.console.pages.keys import yaml_text
 
 
 def whole_object(value: bytes) -> Answer:
@@ -17,6 +18,4 @@ async def check_yaml(call: PageCall) -> Answer:
     """Check ``text``, and ``indent`` it on request. ``yaml_text.check`` describes the answer."""
     if find_spec("yaml") is None:
         return {"unchecked": "package"}
-    from kvorum.console.pages.keys import yaml_text  # it imports PyYAML
-
     return yaml_text.check(call.text("text"), indents=call.flag("indent"))

@@ -3,15 +3,15 @@
 import time
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Final, NamedTuple, final
+from typing import Final, NamedTuple, final
+
+lazy from cryptography import x509
 
 from kvorum.base import limits
 from kvorum.net.tls.files import read_certificates
 from kvorum.net.tls.info import TlsError
-from kvorum.net.tls.lazy_x509 import load_certificate, x509
-
-if TYPE_CHECKING:
-    from kvorum.net.tls.trust.chain_link import ChainLink
+from kvorum.net.tls.parsing import load_certificate
+lazy from kvorum.net.tls.trust.chain_link import ChainLink
 
 DAY_SECONDS: Final = 24 * 3600
 _OWN_AUTHORITIES: Final = 8
@@ -114,8 +114,6 @@ def _read(path: str) -> list[bytes]:
 
 
 def _parse(certificates: Sequence[bytes], path: str, kind: str) -> dict[CertificateExpiry, ChainLink]:
-    from kvorum.net.tls.trust.chain_link import ChainLink  # loads cryptography
-
     return {
         expiry._replace(kind=kind, position=position): link
         for position, link in enumerate(map(ChainLink, certificates), 1)

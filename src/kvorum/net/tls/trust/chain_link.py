@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.x509.oid import ExtensionOID as Oid
 
 from kvorum.net.tls.der import content_of, fields
-from kvorum.net.tls.lazy_x509 import load_certificate
+from kvorum.net.tls.parsing import load_certificate
 from kvorum.net.tls.trust import name_constraints
 
 SHORTEST_RSA_BITS: Final = 2048

@@ -10,6 +10,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+lazy import ctypes
 
 import lmdb
 
@@ -77,8 +78,6 @@ def remove_semaphores(directory: str) -> None:
                 content = file.read(_LOCK_FILE_BYTES)
                 if content.endswith(_identity(os.fstat(file.fileno()))):
                     for name in _SEMAPHORE_NAME.findall(content):
-                        import ctypes  # imported here, because LMDB has no semaphores on Linux
-
                         ctypes.CDLL(None).sem_unlink(name)
 
 

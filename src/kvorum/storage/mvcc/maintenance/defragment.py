@@ -15,16 +15,14 @@ A crash leaves a complete database: the old one before the rename, the new one a
 
 import os
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.runtime import failpoint
 from kvorum.storage.mvcc.backend import Backend, read_chunk
 from kvorum.storage.mvcc.checksum import KEY_TABLE
 from kvorum.storage.mvcc.maintenance.install import put_in_place
 from kvorum.storage.mvcc.scan import STEP_BYTES
-
-if TYPE_CHECKING:
-    from kvorum.storage.mvcc.store import Store
+lazy from kvorum.storage.mvcc.store import Store
 
 AT_ONCE: Final = 500
 """Records that are read in one turn of the event loop: about a millisecond."""

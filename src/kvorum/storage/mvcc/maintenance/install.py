@@ -12,7 +12,7 @@ before or between the renames leaves a complete database and an unused lock file
 
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import sync_path
@@ -20,9 +20,7 @@ from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.own_directory import check_not_replaced
-
-if TYPE_CHECKING:
-    from kvorum.storage.mvcc.store import Store
+lazy from kvorum.storage.mvcc.store import Store
 
 
 @final

@@ -1,7 +1,6 @@
 """``version``, ``options`` and ``completion``: the commands that call no member."""
 
 import os
-from typing import TYPE_CHECKING
 
 from kvorum import ETCD_VERSION, __version__
 from kvorum.tools.cli.completion import script
@@ -9,9 +8,7 @@ from kvorum.tools.cli.help import flags_help
 from kvorum.tools.cli.tool import program_name
 from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import NAMES, global_options
-
-if TYPE_CHECKING:
-    from kvorum.tools.ctl.commands.keys import Params, Words
+lazy from kvorum.tools.ctl.commands.keys import Params, Words
 
 
 def run_version(session: Session, words: Words, params: Params) -> None:

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Final
+lazy import statistics
 
 from kvorum.base.golang import quote
 from kvorum.base.key_range import prefix_end
@@ -73,8 +74,6 @@ def _options(prefix: str) -> list[Flag]:
 
 def run_perf(session: Session, words: Words, params: Params) -> None:
     """Write at a steady rate for a minute, and judge throughput and durations."""
-    import statistics  # imported late, because other commands do not need it
-
     load, prefix = _begin(session, params)
     begin, processor = time.monotonic(), time.process_time()
     with ProgressLine("Writing", load.writes_per_second * PERF_SECONDS) as progress:

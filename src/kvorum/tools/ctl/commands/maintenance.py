@@ -27,6 +27,8 @@ from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.pipes import is_pipe, names_stdout, open_pipe
 from kvorum.tools.ctl.session import Session
+lazy from kvorum.diagnosis import member_http
+lazy from kvorum.tools.ctl.commands.copying.mirror import count_v2_keys
 
 _SECTOR_BYTES: Final = 512
 _DIGEST_BYTES: Final = 32
@@ -183,9 +185,6 @@ def _fetch(session: Session, file: BinaryIO, params: Params) -> str:
 
 def _serves_v2_keys(session: Session) -> bool:
     """Return whether the endpoint has v2 keys or v2 authentication, as etcd 3.5 and Kvorum 0.3.0 can."""
-    from kvorum.diagnosis import member_http  # imported here, because few commands need them
-    from kvorum.tools.ctl.commands.copying.mirror import count_v2_keys
-
     settings, client = session.settings, session.client
     with suppress(CallError):  # a member that needs a rescue may not respond
         if count_v2_keys(client):

@@ -9,6 +9,7 @@ from kvorum.tools.cli.arguments import ParsedCommand, values_of
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.tool import Command, Tool
 from kvorum.tools.ctl.commands.endpoints import endpoint_options
+lazy from kvorum.tools.utl.main import TOOL
 
 
 def options(name: str) -> list[Flag]:
@@ -32,7 +33,5 @@ def run(line: ParsedCommand) -> int | None:
 
 def _find(path: Sequence[str]) -> tuple[Tool, Command]:
     if sys.platform != "win32":
-        from kvorum.tools.utl.main import TOOL  # imported late, because it loads the storage
-
         return TOOL, next(command for command in TOOL.commands if command.name == " ".join(path))
     raise CtlError(EXIT_ERROR, f"this command works on a member's files: {NOT_ON_WINDOWS}")

@@ -21,6 +21,7 @@ from kvorum.tools.ctl.client import Client
 from kvorum.tools.ctl.commands.keys import Params, Words, refuse_empty_prefix
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
+lazy from kvorum.diagnosis.inspect import vitals
 
 _ROOT: Final = "root"
 _V2_STAYS_OPEN: Final = (
@@ -350,8 +351,6 @@ def _grant_root(session: Session, user: str) -> None:
 
 
 def _v2_ignores_auth(session: Session) -> bool:
-    from kvorum.diagnosis.inspect import vitals  # imported late, because other commands do not need it
-
     client = session.client.for_recipes()
     with suppress(CallError):  # etcd lacks the call
         return session.client.run(vitals(client, None)).v2_ignores_auth

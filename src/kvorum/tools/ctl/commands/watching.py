@@ -8,7 +8,7 @@ import os
 import sys
 import threading
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvorum.base.golang import quote
 from kvorum.base.key_range import prefix_end
@@ -30,9 +30,7 @@ from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.line_words import split_words
 from kvorum.tools.ctl.response_format import enum_name
 from kvorum.tools.ctl.session import Session
-
-if TYPE_CHECKING:
-    from kvorum.tools.ctl.watch import ResponseWatch
+lazy from kvorum.tools.ctl.watch import ResponseWatch
 
 _BAD_NUMBER: Final = "bad number of arguments"
 _KEY: Final = "ETCDCTL_WATCH_KEY"

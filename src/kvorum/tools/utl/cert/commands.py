@@ -8,6 +8,10 @@ from typing import Any, Final
 from kvorum.config.flags import BOOL, STRING, UINT, Flag
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CtlError
 from kvorum.tools.cli.tool import Command
+lazy from kvorum.tools.utl.cert.create import create_clients, create_members, create_proxies
+lazy from kvorum.tools.utl.cert.files import read_pipe
+lazy from kvorum.tools.utl.cert.listing import print_list
+lazy from kvorum.tools.utl.cert.renew import renew
 
 _CENTURY_DAYS: Final = 36525
 _DIRECTORY: Final = Flag("certs-dir", STRING, ".", "the directory with the CAs and their certificates")
@@ -38,8 +42,6 @@ def _lifetime(params: Mapping[str, Any]) -> timedelta:
 
 def _check(words: Sequence[str], params: Mapping[str, Any], *formats: str) -> None:
     """Refuse an unsupported format, and an empty path, which would mean the current directory."""
-    from kvorum.tools.utl.cert.files import read_pipe
-
     read_pipe.cache_clear()  # an earlier command of this process may have read another pipe at the same path
     if params["write_out"] not in ("simple", *formats):
         raise CtlError(EXIT_BAD_FEATURE, f"{params['write_out']} not supported as output format")
@@ -48,37 +50,27 @@ def _check(words: Sequence[str], params: Mapping[str, Any], *formats: str) -> No
 
 
 def _create(words: Sequence[str], params: Mapping[str, Any]) -> None:
-    from kvorum.tools.utl.cert.create import create_members
-
     _check(words, params)
     create_members(Path(params["certs_dir"]), words, _lifetime(params))
 
 
 def _create_client(words: Sequence[str], params: Mapping[str, Any]) -> None:
-    from kvorum.tools.utl.cert.create import create_clients
-
     _check(words, params)
     names_users = not params["no_common_name"]
     create_clients(Path(params["certs_dir"]), words, _lifetime(params), names_users=names_users)
 
 
 def _create_proxy(words: Sequence[str], params: Mapping[str, Any]) -> None:
-    from kvorum.tools.utl.cert.create import create_proxies
-
     _check(words, params)
     create_proxies(Path(params["certs_dir"]), words, _lifetime(params))
 
 
 def _list(words: Sequence[str], params: Mapping[str, Any]) -> None:
-    from kvorum.tools.utl.cert.listing import print_list
-
     _check(words, params, "json", "table")
     print_list([Path(word) for word in words or [params["certs_dir"]]], params["write_out"])
 
 
 def _renew(words: Sequence[str], params: Mapping[str, Any]) -> None:
-    from kvorum.tools.utl.cert.renew import renew
-
     _check(words, params)
     paths = [Path(word) for word in words or [params["certs_dir"]]]
     lifetime = None if params["days"] == "" else _lifetime(params)

@@ -38,6 +38,7 @@ from kvorum.tools.ctl.client import Client
 from kvorum.tools.ctl.commands.keys import Params, Words, key_pages
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
+lazy from kvorum.diagnosis import inspect, limits, other_data
 
 MOST_OPERATIONS: Final = 128
 """The default of ``--max-txn-ops`` of members."""
@@ -135,8 +136,6 @@ def refuse_v2_keys(client: Client) -> None:
 
 def count_v2_keys(client: Client) -> int:
     """Return the number of v2 keys that a member of Kvorum reports, or 0 for etcd. Raises CallError."""
-    from kvorum.diagnosis import inspect, limits, other_data  # imported here, because few runs need them
-
     try:
         vitals = client.run(inspect.vitals(client.for_recipes(), None, limits.SIZES_SECONDS))
     except CallError as error:

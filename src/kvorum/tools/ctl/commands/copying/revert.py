@@ -35,6 +35,9 @@ from kvorum.tools.ctl.commands.keys import Params, Words, refuse_empty_prefix
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.response_format import lease_id
 from kvorum.tools.ctl.session import Session
+lazy from kvorum.archive.catalogue import Target
+lazy from kvorum.archive.errors import ArchiveError
+lazy from kvorum.tools.utl.archive import keys_in_archive
 
 _SHOWN_KEY_BYTES: Final = 200
 _HEADINGS: Final = {
@@ -190,10 +193,6 @@ def _from_archive(
 ) -> Iterator[tuple[int, Iterator[KeyValue]]]:
     """Yield the old revision and its keys."""
     if sys.platform != "win32":
-        from kvorum.archive.catalogue import Target
-        from kvorum.archive.errors import ArchiveError
-        from kvorum.tools.utl.archive import keys_in_archive  # imported late, because it loads the storage
-
         try:
             with keys_in_archive(
                 params["archive_url"],

@@ -1,24 +1,15 @@
-"""Imports ``cryptography`` only for the first certificate. A start without TLS is a fifth shorter."""
+"""Parses certificates with ``cryptography``.
 
-import importlib
+All modules that a start without TLS loads import that package lazily, which makes the start a fifth shorter.
+"""
+
 import re
 import warnings
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import Final
+
+lazy from cryptography import x509
 
 from kvorum.net.tls.der import strict_copy
-
-if TYPE_CHECKING:
-    from cryptography import x509 as x509
-else:
-
-    @final
-    class _LazyModule:
-        """Loads the module when one of its names is used."""
-
-        def __getattr__(self, name: str) -> Any:
-            return getattr(importlib.import_module("cryptography.x509"), name)
-
-    x509 = _LazyModule()
 
 _THIS_PACKAGE: Final = re.compile(r"kvorum\.net\.tls\.")
 
