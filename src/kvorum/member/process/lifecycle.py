@@ -8,7 +8,6 @@ import faulthandler
 import os
 import signal
 import sys
-import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -30,8 +29,7 @@ from kvorum.runtime.system.systemd import notify_ready
 from kvorum.server.maintenance.corruption import CorruptionError
 from kvorum.state.auth.tokens import TokenOptionsError
 from kvorum.storage.damage import DamageError
-from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
-from kvorum.storage.mvcc.lmdb.crash import explain_crashes
+from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.own_directory import is_caused_by_replacement
 from kvorum.storage.snapshot.pending_install import InterruptedInstallError
 from kvorum.storage.wal.errors import WalError
@@ -44,8 +42,6 @@ SWITCH_INTERVAL_SECONDS: Final = 0.0005
 """How long a busy loop may keep the interpreter from the WAL's thread, which is about to acknowledge a
 batch."""
 
-_CRASH_PAUSE_SECONDS: Final = 2.0
-"""The event loop may be waiting for the thread that has crashed."""
 _REJOIN_STOP_SECONDS: Final = 60.0
 _STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 _SIGNAL_TURNS: Final = 3
@@ -77,7 +73,7 @@ def run(config: Config, log: Logger, ready: Callable[[Config], None] | None = No
     failpoints_at = os.environ.get("GOFAIL_HTTP", "")
     if failpoints_at:
         gofail.serve(failpoints_at)
-    faulthandler.enable()  # print the stacks at a crash that no damaged database explains
+    faulthandler.enable()  # it prints the stacks without running Python code (``mvcc/lmdb/crash.py``)
     sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
     keep_collections_short()
     callers = [] if ready is None else [ready]
@@ -107,7 +103,6 @@ async def _run(
 
     for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, note_signal, number)
-    _end_at_crash_of_database(str(config.database_path), log)
     member = Member(config, log)
     loop.set_exception_handler(partial(_handle_uncaught, member))
     names = {
@@ -262,28 +257,3 @@ def _exit_now(log: Logger, error: BaseException) -> NoReturn:
 def _signal_name(number: signal.Signals) -> str:
     """Return the name that Go gives a signal."""
     return {signal.SIGTERM: "terminated", signal.SIGINT: "interrupt"}[number]
-
-
-def _end_at_crash_of_database(path: str, log: Logger) -> None:
-    """End the process with one log line if a damaged database crashes it. Call it on each new event loop."""
-    loop, loop_thread = asyncio.get_running_loop(), threading.get_ident()
-
-    def end(error: DamagedDatabaseError) -> NoReturn:
-        error.__traceback__ = error.__cause__ = None
-        log.fatal("the member's files are damaged; stopping", error=error)
-        os._exit(1)
-
-    def pause() -> None:
-        """Keep the event loop from serving and committing after another thread has crashed."""
-        has_stopped = threading.Event()
-
-        def stop() -> None:
-            has_stopped.set()
-            threading.Event().wait()
-
-        if threading.get_ident() != loop_thread:
-            with suppress(RuntimeError):  # the loop is closed
-                loop.call_soon_threadsafe(stop)
-                has_stopped.wait(_CRASH_PAUSE_SECONDS)
-
-    explain_crashes(path, end, pause)

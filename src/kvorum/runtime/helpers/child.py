@@ -8,7 +8,7 @@ because they would delay every snapshot.
 import os
 import threading
 from collections.abc import Callable
-from typing import Final, NoReturn
+from typing import Final
 
 from kvorum.runtime import garbage
 from kvorum.runtime.system.priority import lower_priority
@@ -28,12 +28,6 @@ def end_with_member(clean_up: Callable[[], None] = lambda: None, niceness: int =
     garbage.own_process()
     garbage.freeze(None)  # so that neither the work nor the exit examines the modules
     threading.Thread(target=_exit_at_end_of_input, args=(clean_up,), daemon=True).start()
-
-
-def end_as_damaged(error: Exception) -> NoReturn:
-    """Tell the member that its database has crashed this process (``mvcc/lmdb/crash.py``)."""
-    os.write(2, f"{error}\n".encode(errors="backslashreplace"))
-    os._exit(DATABASE_DAMAGED)
 
 
 def _exit_at_end_of_input(clean_up: Callable[[], None]) -> None:

@@ -25,6 +25,7 @@ from kvorum.runtime.timers import Timers, pause
 from kvorum.server.maintenance.precedence import Hold, Precedence
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.errors import BackendError, fault_in
+from kvorum.storage.mvcc.lmdb.crash import explained
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.maintenance.defragment import (
     AT_ONCE,
@@ -233,6 +234,7 @@ class Defragmenter:
             hold.let_go = work.close
         hold.check()
         work.check_not_replaced()
+        done = await explained(done, backend.path)
         if done.code == DATABASE_DAMAGED:
             raise backend.file.damaged(fault_in(done.error))
         if done.code:

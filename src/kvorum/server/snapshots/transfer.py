@@ -40,6 +40,7 @@ from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.table_check import check_tables
 from kvorum.server.snapshots.local import LoadedState
 from kvorum.storage.mvcc.errors import BackendError, fault_in
+from kvorum.storage.mvcc.lmdb.crash import explained
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.maintenance.install import PreparedStore, prepare
@@ -137,7 +138,7 @@ async def _run_reader(
             done = await process.run(module, [*arguments, *await _committed(store), *map(str, files)], files)
             if done.code != DATABASE_REPLACED:
                 break
-    return _unless_damaged(store, done)
+    return await _unless_damaged(store, done)
 
 
 async def _run_reader_of_deleted(
@@ -155,12 +156,13 @@ async def _run_reader_of_deleted(
         done = await process.run(module, [*arguments, *database, *map(str, files)], [*files, file.fileno()])
         if kept not in backend.snapshots:
             raise OSError("cannot export the database, because it has grown or was replaced: try again")
-    return done
+        return await explained(done, database[0])
 
 
-def _unless_damaged(store: Store, done: process.ProcessResult) -> process.ProcessResult:
+async def _unless_damaged(store: Store, done: process.ProcessResult) -> process.ProcessResult:
     """Return the result of a program. Report and raise the damage that it has found in the database."""
     check_not_replaced(store.backend.path)  # the program may have read another database
+    done = await explained(done, store.backend.path)
     if done.code == DATABASE_DAMAGED:
         raise store.backend.file.damaged(fault_in(done.error))
     return done
@@ -214,7 +216,7 @@ async def _pieces_of_file(handle: int, size: int) -> AsyncIterator[bytes]:
 async def _pieces_of_process(store: Store, child: process.ChildProcess) -> AsyncIterator[bytes]:
     while piece := await child.stdout.read(limits.SNAPSHOT_PIECE_BYTES):
         yield piece
-    _check_export(_unless_damaged(store, await process.result_of(child)))
+    _check_export(await _unless_damaged(store, await process.result_of(child)))
 
 
 def _check_export(done: process.ProcessResult) -> None:
@@ -419,7 +421,7 @@ class SnapshotSource:
                     if (line := await child.stdout.readline()) or await child.wait() != DATABASE_REPLACED:
                         break
             if not line:
-                _check_export(_unless_damaged(self._store, await process.result_of(child)))
+                _check_export(await _unless_damaged(self._store, await process.result_of(child)))
             exported = ExportResult.from_line(line)
             v2 = await process.read_up_to(child.stdout, exported.v2_bytes)
             _check_contents(exported, v2, *applied)

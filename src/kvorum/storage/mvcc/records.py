@@ -41,8 +41,8 @@ from kvorum.storage.mvcc.file_format import (
     printable,
     read_digests,
 )
-from kvorum.storage.mvcc.lmdb.crash import proven_damage
 from kvorum.storage.mvcc.lmdb.library import stored_table_names
+from kvorum.storage.mvcc.lmdb.walk import proven_damage
 from kvorum.storage.mvcc.revision import REVISION_BYTES, main_of, sub_of
 from kvorum.storage.mvcc.revision_list import RevisionList
 

@@ -6,10 +6,9 @@ Run it as ``python -m kvorum.storage.snapshot.compact_copy``.
 import sys
 from collections.abc import Sequence
 
-from kvorum.runtime.helpers.child import DATABASE_DAMAGED, NICENESS, end_as_damaged, end_with_member
+from kvorum.runtime.helpers.child import DATABASE_DAMAGED, NICENESS, end_with_member
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb.crash import explain_crashes
 from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity
 
 
@@ -32,5 +31,4 @@ def main(argv: Sequence[str]) -> int:
 
 if __name__ == "__main__":
     end_with_member(niceness=int(sys.argv[6]) if sys.argv[6:] else NICENESS)
-    explain_crashes(sys.argv[1], end_as_damaged)
     sys.exit(main(sys.argv[1:]))

@@ -24,10 +24,9 @@ from typing import BinaryIO
 
 from kvorum.base.steps import Steps
 from kvorum.raft.codec import CodecError, decode_conf_state, encode_conf_state
-from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, end_as_damaged, end_with_member
+from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, end_with_member
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb.crash import explain_crashes
 from kvorum.storage.mvcc.lmdb.files import CommittedReader, CommittedTables, FileIdentity, FileReplacedError
 from kvorum.storage.snapshot.bbolt_writer import BboltWriter, in_batches
 from kvorum.storage.snapshot.schema import (
@@ -177,5 +176,4 @@ def run_export(argv: Sequence[str], write: Callable[[CommittedReader, bytes], No
 
 if __name__ == "__main__":
     end_with_member()
-    explain_crashes(sys.argv[2], end_as_damaged)
     sys.exit(main(sys.argv[1:]))

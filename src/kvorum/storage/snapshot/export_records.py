@@ -10,8 +10,7 @@ import os
 import sys
 from collections.abc import Sequence
 
-from kvorum.runtime.helpers.child import end_as_damaged, end_with_member
-from kvorum.storage.mvcc.lmdb.crash import explain_crashes
+from kvorum.runtime.helpers.child import end_with_member
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.export_bbolt import report, run_export
 from kvorum.storage.snapshot.record_stream import write_records
@@ -29,5 +28,4 @@ def main(argv: Sequence[str]) -> int:
 
 if __name__ == "__main__":
     end_with_member()
-    explain_crashes(sys.argv[2], end_as_damaged)
     sys.exit(main(sys.argv[1:]))

@@ -22,10 +22,9 @@ from typing import Final
 
 from kvorum.base.tables import CLUSTER_TABLE, V2_MEMBERS_KEY
 from kvorum.raft.codec import encode_conf_state
-from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, end_as_damaged, end_with_member
+from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, end_with_member
 from kvorum.storage.mvcc.backend import CONF_STATE, CONSISTENT_INDEX, TERM
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
-from kvorum.storage.mvcc.lmdb.crash import explain_crashes
 from kvorum.storage.mvcc.lmdb.files import BulkWriter, CommittedReader, FileIdentity, FileReplacedError
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
@@ -199,6 +198,4 @@ def run_import(
 
 if __name__ == "__main__":
     end_with_member()
-    if sys.argv[4:]:
-        explain_crashes(sys.argv[4], end_as_damaged)
     sys.exit(main(sys.argv[1:]))

@@ -11,9 +11,8 @@ import sys
 from collections.abc import Sequence
 from contextlib import nullcontext
 
-from kvorum.runtime.helpers.child import NICENESS, STANDARD_INPUT, end_as_damaged, end_with_member
+from kvorum.runtime.helpers.child import NICENESS, STANDARD_INPUT, end_with_member
 from kvorum.runtime.system.priority import lower_priority
-from kvorum.storage.mvcc.lmdb.crash import explain_crashes
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.snapshot.import_bbolt import ImportResult, run_import, write_database
 from kvorum.storage.snapshot.record_stream import RecordReader
@@ -37,6 +36,4 @@ if __name__ == "__main__":
         lower_priority(NICENESS)
     else:
         end_with_member()
-    if sys.argv[4:]:
-        explain_crashes(sys.argv[4], end_as_damaged)
     sys.exit(main(sys.argv[1:]))

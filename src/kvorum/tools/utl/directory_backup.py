@@ -36,6 +36,7 @@ from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import NONE, ConfState, Entry, HardState
 from kvorum.runtime.helpers import process
 from kvorum.server.checks.replay import Replica
+from kvorum.storage.mvcc.lmdb.crash import explained
 from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity
 from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.store import Store
@@ -162,7 +163,7 @@ def _copy_beside_member(path: str, copy: Path) -> None:
     if FileIdentity.of(path) != identity:
         raise BackupError(f"the member has restarted, or has replaced {path}: try again")
     if done.code:
-        raise BackupError(done.error)
+        raise BackupError(asyncio.run(explained(done, path)).error)
 
 
 def _make_new_cluster(

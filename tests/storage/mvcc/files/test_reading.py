@@ -11,11 +11,10 @@ from kvorum.storage.check import scrub_files
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError, fault_in
 from kvorum.storage.mvcc.file_format import FORMAT_KEY
 from kvorum.storage.mvcc.keyvalue import encode, encode_key
-from kvorum.storage.mvcc.lmdb.crash import proven_damage
 from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity, check_format
 from kvorum.storage.mvcc.lmdb.library import open_file
 from kvorum.storage.mvcc.lmdb.pages import PageFile
-from kvorum.storage.mvcc.lmdb.walk import Walk
+from kvorum.storage.mvcc.lmdb.walk import Walk, proven_damage
 from kvorum.storage.mvcc.maintenance.check import are_consistent, check_database
 from kvorum.storage.mvcc.revision import revision
 from kvorum.storage.mvcc.store import Store

@@ -4,10 +4,7 @@ import asyncio
 import os
 import re
 import signal
-import subprocess
-import sys
 from contextlib import closing
-from functools import partial
 from pathlib import Path
 
 import grpc
@@ -16,6 +13,7 @@ import pytest
 from kvorum.runtime.helpers import process
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED
 from kvorum.storage.damage import REMEDY
+from kvorum.storage.mvcc.lmdb.crash import explained
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.revision import revision
 from kvorum.storage.mvcc.store import Store
@@ -35,22 +33,27 @@ def fill(member: Member, client: Client) -> Path:
     return member.data_dir / "member/snap/db"
 
 
-@pytest.mark.parametrize("pages", [0, 100])
-def test_a_truncation_ends_the_member_with_one_line(kvorum: Member, connect, pages: int) -> None:
+def test_a_truncation_ends_the_member_and_its_next_start_says_why(kvorum: Member, connect) -> None:
     client = connect(kvorum)
     database = fill(kvorum, client)
-    os.truncate(database, pages * PAGE)
+    os.truncate(database, 100 * PAGE)
     with pytest.raises(grpc.RpcError):
         client.get(b"large")
-    assert kvorum.wait_exit() == 1, kvorum.log_tail()
+    assert kvorum.wait_exit() == -signal.SIGBUS, kvorum.log_tail()
+    assert any("Fatal Python error: Bus error" in text for text in kvorum.log_lines)
+    assert kvorum.start(wait=False).wait_exit() == 1
     (line,) = [record for record in kvorum.log_records() if record["level"] == "fatal"]
-    assert line["error"].startswith(f"the database {database} is damaged: ")
+    assert line["error"].startswith(f"the database {database} is damaged: it is truncated")
     assert line["error"].endswith(REMEDY)
-    assert not any("Current thread" in text for text in kvorum.log_lines)
-    if pages:  # an empty file is rebuilt from the log, which is still complete
-        kvorum.start(wait=False)
-        assert kvorum.wait_exit() == 1
-        assert f"the database {database} is damaged: it is truncated" in kvorum.log_tail(1)
+
+
+def test_a_member_whose_database_is_emptied_under_it_returns_with_its_log(kvorum: Member, connect) -> None:
+    client = connect(kvorum)
+    os.truncate(fill(kvorum, client), 0)
+    with pytest.raises(grpc.RpcError):
+        client.get(b"large")
+    assert kvorum.wait_exit() != 0
+    assert connect(kvorum.start()).get(b"large") == LARGE
 
 
 def test_a_defragmentation_reports_a_damaged_page(kvorum: Member, connect) -> None:
@@ -77,7 +80,7 @@ def test_a_backup_reports_a_bad_page_and_the_member_continues(kvorum: Member, co
 
 
 @pytest.mark.parametrize("helper", ["export_records", "compact_copy"])
-def test_a_helper_reports_a_truncation_under_its_map(tmp_path: Path, helper: str) -> None:
+def test_a_truncation_explains_the_crash_of_a_helper(tmp_path: Path, helper: str) -> None:
     database = str(tmp_path / "db")
     with closing(Store.open(database, clock=lambda: 0.0)) as store, store.write() as txn:
         txn.put(b"large", LARGE)
@@ -85,35 +88,17 @@ def test_a_helper_reports_a_truncation_under_its_map(tmp_path: Path, helper: str
     file = [database, str(1 << 30), *map(str, FileIdentity.of(database))]
     arguments = [*file, f"{database}.copy"] if helper == "compact_copy" else ["none", *file]
     done = asyncio.run(process.run(f"kvorum.storage.snapshot.{helper}", arguments))
+    done = asyncio.run(explained(done, database))
     assert done.code == DATABASE_DAMAGED
     assert done.error.startswith(f"the database {database} is damaged: it is truncated")
 
 
-PROGRAM = """
-import ctypes, faulthandler, os, sys, threading
-from kvorum.storage.mvcc.lmdb.crash import explain_crashes
-from kvorum.runtime.helpers.child import end_as_damaged
-faulthandler.enable()
-explain_crashes(sys.argv[1], end_as_damaged)
-threading.Thread(target=lambda: eval(sys.argv[2])).start()
-"""
-
-
-@pytest.mark.parametrize(
-    ("crash", "number"), [("ctypes.string_at(8)", signal.SIGSEGV), ("os.abort()", signal.SIGABRT)]
-)
-def test_a_crash_blames_only_a_damaged_database(tmp_path: Path, crash: str, number: signal.Signals) -> None:
-    database = tmp_path / "db"
-    Store.open(str(database), clock=lambda: 0.0).close()
-    command = [sys.executable, "-c", PROGRAM, database, crash]
-    run = partial(subprocess.run, command, capture_output=True, text=True, cwd=tmp_path)
-    done = run()
-    assert (done.returncode, "damaged" in done.stderr, "Current thread" in done.stderr) == (
-        -number,
-        False,
-        True,
-    )
+@pytest.mark.parametrize("number", [signal.SIGSEGV, signal.SIGABRT])
+def test_a_crash_blames_only_a_damaged_database(tmp_path: Path, number: signal.Signals) -> None:
+    database = str(tmp_path / "db")
+    Store.open(database, clock=lambda: 0.0).close()
+    crashed, killed = (process.ProcessResult(-one, b"", b"", "ended") for one in (number, signal.SIGKILL))
+    assert asyncio.run(explained(crashed, database)) == crashed
     os.truncate(database, 2 * PAGE)
-    done = run()
-    assert done.returncode == DATABASE_DAMAGED
-    assert done.stderr.startswith(f"the database {database} is damaged: it is truncated")
+    assert asyncio.run(explained(crashed, database)).code == DATABASE_DAMAGED
+    assert asyncio.run(explained(killed, database)) == killed

@@ -34,10 +34,9 @@ from kvorum.storage.mvcc.backend import (
 from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError
 from kvorum.storage.mvcc.lmdb.copying import copy_tables
-from kvorum.storage.mvcc.lmdb.crash import proven_damage
 from kvorum.storage.mvcc.lmdb.library import cause_of, lock_path, open_file
 from kvorum.storage.mvcc.lmdb.pages import PageFile
-from kvorum.storage.mvcc.lmdb.walk import check_in_steps, check_structure
+from kvorum.storage.mvcc.lmdb.walk import check_in_steps, check_structure, proven_damage
 from kvorum.storage.mvcc.records import RecordFile, TableRecords
 from kvorum.storage.mvcc.revision import main_of
 from kvorum.storage.mvcc.unfinished import UNFINISHED_REVISION, without_unfinished

@@ -92,6 +92,26 @@ def check_in_steps(
         raise DamagedDatabaseError(file.path, f"{error}{part}") from error
 
 
+def proven_damage(path: str, tables: Collection[bytes] = ()) -> DamagedDatabaseError | None:
+    """Return the damage that a walk finds in a file which is in use, and which must have ``tables``."""
+    first = _damage(path, tables)
+    # A commit during the walk can look like damage, but not twice like the same damage.
+    return first if first is not None and str(first) == str(_damage(path, tables)) else None
+
+
+def _damage(path: str, tables: Collection[bytes]) -> DamagedDatabaseError | None:
+    try:
+        check_structure(path)
+        with closing(PageFile(path)) as file:
+            if not {*tables} <= Walk(file, file.newest_meta(as_synced=False)).tables().keys():
+                return DamagedDatabaseError(path, "it has lost one of its tables")
+    except DamagedDatabaseError as error:
+        return error
+    except BackendError, OSError, PageError:
+        pass
+    return None
+
+
 def writable_ranges(path: str) -> list[tuple[int, int]]:
     """Return offset and size of all parts of a file to which commits after its newest one may have written.
 
