@@ -13,7 +13,6 @@ from tempfile import TemporaryDirectory
 from urllib.request import urlopen
 
 import pytest
-from pyrage.x25519 import Identity
 
 from tests.archive.small_s3 import URL, error
 from tests.archive.support import archiving, metric, restored_hash, wait_archived
@@ -175,19 +174,6 @@ def test_an_archive_on_the_data_disk_is_a_problem_and_one_on_another_disk_is_not
         wait_archived(elsewhere, 1)
         assert problems(member) == set()
         member.stop()
-
-
-@pytest.mark.slow
-def test_doctor_finds_the_member_that_does_not_encrypt(tmp_path):
-    recipient = f"--archive-recipient={Identity.generate().to_public()}"
-    with forming(tmp_path, [process.kvorum()] * 2, archiving(tmp_path / "archive")) as cluster:
-        first, second = cluster.members
-        first.flags = (*first.flags, recipient)
-        first.restart()
-        cluster.wait_leader()
-        done = kvorumctl("--endpoints", first.endpoint, "doctor", "-w", "json")
-        found = [one for one in json.loads(done.stdout)["findings"] if one["check"] == "archive-encryption"]
-        assert (done.returncode, [one["member"] for one in found]) == (1, [second.name])
 
 
 def test_sigterm_leaves_no_restored_data_behind(s3, start_member, connect, tmp_path):

@@ -7,7 +7,6 @@ import gc
 import json
 import os
 import re
-import socket
 import ssl
 import subprocess
 import sys
@@ -88,17 +87,12 @@ def test_the_encoding_of_a_text_is_detected(encoding):
 
 
 def test_uvloop_is_recognized_and_takes_attributes():
-    async def check(connected):
+    async def check():
         loop = asyncio.get_running_loop()
-        transport, _ = await loop.create_connection(asyncio.Protocol, sock=connected)
-        transport.close()
-        assert type(transport).__module__ == "uvloop.loop"
         assert not isinstance(loop, asyncio.BaseEventLoop)
         assert scheduler_of(loop) is scheduler_of(loop)
 
-    near, far = socket.socketpair()
-    with far:
-        uvloop.run(check(near))
+    uvloop.run(check())
 
 
 def test_enums_have_names():

@@ -7,7 +7,7 @@ from kvorum.base import procedures
 from tests.system.docs.pages import ROOT, page
 
 FUNCTIONS = dict(inspect.getmembers(procedures, inspect.isfunction))
-FUNCTIONS.pop("__annotate__", None)  # from Python 3.14 on, it evaluates the module's annotations
+FUNCTIONS.pop("__annotate__", None)  # it evaluates the module's annotations
 NAMES = sorted(name.replace("_", "-") for name in FUNCTIONS)
 
 

@@ -344,15 +344,6 @@ def test_a_module_may_override_the_member(project: pytest.Pytester) -> None:
 
 
 @pytest.mark.slow
-def test_an_old_pytest_asyncio(project: pytest.Pytester) -> None:
-    project.makeconftest("import pytest_asyncio; pytest_asyncio.__version__ = '1.0.0'")
-    project.makepyfile(LOOPS)
-    result = project.runpytest_subprocess()
-    result.assert_outcomes(errors=5)
-    result.stdout.fnmatch_lines("*async_etcd_client needs pytest-asyncio 1.1 or newer*")
-
-
-@pytest.mark.slow
 def test_a_shared_cluster_with_xdist(project: pytest.Pytester) -> None:
     """Each worker has a member or cluster of its own."""
     project.makeconftest(FLAGS)

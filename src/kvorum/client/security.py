@@ -10,7 +10,6 @@ from functools import partial
 from typing import Final, NamedTuple, cast, final
 
 from kvorum.client.address import Address
-from kvorum.client.threads.portal import is_too_late_for_threads
 from kvorum.client.transport.hidden import hidden
 lazy from kvorum.net.tls.contexts import client_context
 lazy from kvorum.net.tls.info import TlsError, TlsInfo
@@ -127,8 +126,7 @@ def check_tls(tls: Tls, addresses: Sequence[Address]) -> None:
 
 
 def _warn(error: Exception) -> None:
-    if not is_too_late_for_threads(error):
-        _LOGGER.warning("the client cannot read its new certificates, and uses the former ones: %s", error)
+    _LOGGER.warning("the client cannot read its new certificates, and uses the former ones: %s", error)
 
 
 def trusting(ca: str = "") -> ssl.SSLContext:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Final
 
 from kvorum.client import EtcdError
@@ -17,12 +17,13 @@ async def lines(messages: AsyncGenerator[Answer], *, writes: bool) -> AsyncGener
     queue: asyncio.Queue[bytes] = asyncio.Queue()
     # One task reads all messages, because a timeout in their generator belongs to a task.
     reading = asyncio.create_task(_read(messages, queue))
-    reading.add_done_callback(lambda _: queue.put_nowait(b""))
+    reading.add_done_callback(lambda _: queue.shutdown())
     try:
-        while line := await _next_line(queue):
-            yield line
-            if line != _SIGN_OF_LIFE:
-                queue.task_done()
+        with suppress(asyncio.QueueShutDown):
+            while True:
+                yield (line := await _next_line(queue))
+                if line != _SIGN_OF_LIFE:
+                    queue.task_done()
         reading.result()
         yield b"null\n"
     except ConsoleError as error:

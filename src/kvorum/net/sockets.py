@@ -38,7 +38,7 @@ _LAST_DATA_RECEIVED_MS: Final = slice(52, 56)
 
 ANY_IPV4: Final = "0.0.0.0"  # noqa: S104 - only used if a URL asks for it
 _TCP_KEEPIDLE: Final[int] = getattr(socket, "TCP_KEEPIDLE", 0x10)
-"""macOS calls it TCP_KEEPALIVE, which Python defines there since 3.10, with this number."""
+"""macOS calls it TCP_KEEPALIVE, with this number."""
 
 
 class ListenError(OSError):

@@ -11,7 +11,7 @@ class VitalsRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class VitalsResponse(_message.Message):
-    __slots__ = ("quota_bytes", "compact_revision", "uncompacted_seconds", "slow_syncs", "slow_sync_seconds", "stalled_seconds", "elections", "archive_lag_seconds", "archive_max_lag_seconds", "is_root", "certificates", "open_client_urls", "open_peer_urls", "problems", "peers", "other_data", "keyless_leases", "lost_audit_lines", "audit_loss_age_seconds", "is_auth_enabled", "v2_ignores_auth", "quota_used_bytes", "encrypts_archive", "last_field", "repair", "broken_links", "max_learners", "max_request_bytes", "max_txn_ops", "heartbeat_interval_ms", "election_timeout_ms", "auth_token_type", "peers_with_other_token", "slow_sync_cpu_seconds", "slow_sync_disk_seconds", "instance", "failed_work", "auth_revision", "release", "commit", "refusals")
+    __slots__ = ("quota_bytes", "compact_revision", "uncompacted_seconds", "slow_syncs", "slow_sync_seconds", "stalled_seconds", "elections", "archive_lag_seconds", "archive_max_lag_seconds", "is_root", "certificates", "open_client_urls", "open_peer_urls", "problems", "peers", "other_data", "keyless_leases", "lost_audit_lines", "audit_loss_age_seconds", "is_auth_enabled", "v2_ignores_auth", "quota_used_bytes", "encrypts_archive", "repair", "broken_links", "max_learners", "max_request_bytes", "max_txn_ops", "heartbeat_interval_ms", "election_timeout_ms", "auth_token_type", "peers_with_other_token", "slow_sync_cpu_seconds", "slow_sync_disk_seconds", "instance", "failed_work", "auth_revision", "release", "commit", "refusals")
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
     UNCOMPACTED_SECONDS_FIELD_NUMBER: _ClassVar[int]
@@ -35,7 +35,6 @@ class VitalsResponse(_message.Message):
     V2_IGNORES_AUTH_FIELD_NUMBER: _ClassVar[int]
     QUOTA_USED_BYTES_FIELD_NUMBER: _ClassVar[int]
     ENCRYPTS_ARCHIVE_FIELD_NUMBER: _ClassVar[int]
-    LAST_FIELD_FIELD_NUMBER: _ClassVar[int]
     REPAIR_FIELD_NUMBER: _ClassVar[int]
     BROKEN_LINKS_FIELD_NUMBER: _ClassVar[int]
     MAX_LEARNERS_FIELD_NUMBER: _ClassVar[int]
@@ -76,7 +75,6 @@ class VitalsResponse(_message.Message):
     v2_ignores_auth: bool
     quota_used_bytes: int
     encrypts_archive: bool
-    last_field: int
     repair: RepairStatus
     broken_links: _containers.RepeatedCompositeFieldContainer[BrokenPeerLink]
     max_learners: int
@@ -94,7 +92,7 @@ class VitalsResponse(_message.Message):
     release: str
     commit: str
     refusals: _containers.RepeatedCompositeFieldContainer[LastingRefusal]
-    def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerConnection, _Mapping]]] = ..., other_data: _Optional[_Iterable[_Union[StoredRecords, _Mapping]]] = ..., keyless_leases: _Optional[int] = ..., lost_audit_lines: _Optional[int] = ..., audit_loss_age_seconds: _Optional[float] = ..., is_auth_enabled: _Optional[bool] = ..., v2_ignores_auth: _Optional[bool] = ..., quota_used_bytes: _Optional[int] = ..., encrypts_archive: _Optional[bool] = ..., last_field: _Optional[int] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., broken_links: _Optional[_Iterable[_Union[BrokenPeerLink, _Mapping]]] = ..., max_learners: _Optional[int] = ..., max_request_bytes: _Optional[int] = ..., max_txn_ops: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., election_timeout_ms: _Optional[int] = ..., auth_token_type: _Optional[str] = ..., peers_with_other_token: _Optional[_Iterable[int]] = ..., slow_sync_cpu_seconds: _Optional[float] = ..., slow_sync_disk_seconds: _Optional[float] = ..., instance: _Optional[int] = ..., failed_work: _Optional[_Iterable[_Union[FailedWork, _Mapping]]] = ..., auth_revision: _Optional[int] = ..., release: _Optional[str] = ..., commit: _Optional[str] = ..., refusals: _Optional[_Iterable[_Union[LastingRefusal, _Mapping]]] = ...) -> None: ...
+    def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerConnection, _Mapping]]] = ..., other_data: _Optional[_Iterable[_Union[StoredRecords, _Mapping]]] = ..., keyless_leases: _Optional[int] = ..., lost_audit_lines: _Optional[int] = ..., audit_loss_age_seconds: _Optional[float] = ..., is_auth_enabled: _Optional[bool] = ..., v2_ignores_auth: _Optional[bool] = ..., quota_used_bytes: _Optional[int] = ..., encrypts_archive: _Optional[bool] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., broken_links: _Optional[_Iterable[_Union[BrokenPeerLink, _Mapping]]] = ..., max_learners: _Optional[int] = ..., max_request_bytes: _Optional[int] = ..., max_txn_ops: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., election_timeout_ms: _Optional[int] = ..., auth_token_type: _Optional[str] = ..., peers_with_other_token: _Optional[_Iterable[int]] = ..., slow_sync_cpu_seconds: _Optional[float] = ..., slow_sync_disk_seconds: _Optional[float] = ..., instance: _Optional[int] = ..., failed_work: _Optional[_Iterable[_Union[FailedWork, _Mapping]]] = ..., auth_revision: _Optional[int] = ..., release: _Optional[str] = ..., commit: _Optional[str] = ..., refusals: _Optional[_Iterable[_Union[LastingRefusal, _Mapping]]] = ...) -> None: ...
 
 class LastingRefusal(_message.Message):
     __slots__ = ("port", "reason", "summary", "advice", "is_urgent", "count", "first_age_seconds", "last_age_seconds", "client", "detail")

@@ -1,7 +1,7 @@
 """The descriptor pool and the classes of Kvorum's messages, separate from protobuf's process-wide pool.
 
 etcd client libraries register ``etcdserverpb.*`` in the default pool. With a separate pool, both can be used
-in one process. The ``builder`` of protobuf is not used, because before 4.21 it registers in the default pool.
+in one process.
 """
 
 from functools import wraps

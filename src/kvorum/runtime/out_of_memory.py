@@ -19,7 +19,7 @@ def raise_if_out_of_memory(error: Exception, message_bytes: int) -> None:
     Call it in the error's handler, before its data is freed. The pages of the probe are never used, so this
     takes some microseconds.
     """
-    if isinstance(error, DecodeError) and "alloc failed" in str(error):  # only new versions name the reason
+    if isinstance(error, DecodeError) and "alloc failed" in str(error):
         raise MemoryError from error
     bytes(_PROBE_BYTES + 3 * message_bytes)
 

@@ -44,8 +44,8 @@ class Tasks:
 def drop_cancellation(task: asyncio.Task[Any]) -> None:
     """Free the frames of a task that has ended, if it was cancelled.
 
-    Such a task keeps its CancelledError until someone asks for it. From Python 3.14 on, the frame of
-    ``asyncio.wait`` refers to its task, and that cycle would keep a request in memory until a collection.
+    Such a task keeps its CancelledError until someone asks for it. The frame of ``asyncio.wait`` refers to
+    its task, and that cycle would keep a request in memory until a collection.
     """
     if task.cancelled():
         with suppress(asyncio.CancelledError):

@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator
 from types import ModuleType
-from typing import Final
 
 import pytest
 import pytest_asyncio
@@ -10,19 +9,9 @@ import pytest_asyncio
 from kvorum.client import AsyncClient
 from kvorum.embed import Member
 
-_TOO_OLD: Final = (
-    "async_etcd_client needs pytest-asyncio 1.1 or newer. With an older one, use the fixture `etcd`,"
-    " and in the test `async with etcd.async_client() as client`"
-)
-
 
 def fixture_for(request: pytest.FixtureRequest) -> str:
-    """Return the name of a fixture with a client in the event loop of the test.
-
-    Older versions of pytest-asyncio only know the fixtures that exist before the tests are collected.
-    """
-    if tuple(map(int, pytest_asyncio.__version__.split(".")[:2])) < (1, 1):
-        pytest.fail(_TOO_OLD, pytrace=False)
+    """Return the name of a fixture with a client in the event loop of the test."""
     marker = request.node.get_closest_marker("asyncio")
     given = {} if marker is None else marker.kwargs
     scope = given.get("loop_scope") or request.config.getini("asyncio_default_test_loop_scope")

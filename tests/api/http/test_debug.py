@@ -2,8 +2,6 @@
 
 import json
 import socket
-import subprocess
-import sys
 import urllib.error
 import urllib.request
 from threading import Thread
@@ -85,27 +83,6 @@ def test_a_profile_ends_with_its_client(start_member: StartMember) -> None:
         wait_until(is_sampling, "the beginning")
         client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\x01\0\0\0\0\0\0\0")  # reset
     wait_until(lambda: not is_sampling(), "the end")
-
-
-def test_no_collection_begins_while_the_frames_of_another_thread_are_read() -> None:
-    """That thread could run during the collection. Python 3.11 then read a frame that had ended."""
-    program = """
-import asyncio, gc, sys
-from kvorum.api.http.debug import Profiles
-from types import SimpleNamespace
-def report(phase, info):
-    if "f_back" in sys._getframe(1).f_code.co_names:
-        print("collected")
-async def main():
-    gc.set_threshold(1)
-    gc.callbacks.append(report)
-    await Profiles().profile(SimpleNamespace(query=lambda: {"seconds": ["0.1"]}))
-    gc.callbacks.clear()
-    print(gc.isenabled())
-asyncio.run(main())
-"""
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert done.stdout == "True\n"
 
 
 def test_there_are_no_profiles_by_default(kvorum: Member) -> None:

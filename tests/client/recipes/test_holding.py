@@ -4,9 +4,7 @@ import asyncio
 import itertools
 import operator
 import signal
-import sys
 import threading
-import types
 from contextlib import ExitStack
 from datetime import timedelta
 from functools import partial
@@ -42,8 +40,6 @@ def test_a_compiled_caller_that_drops_exit_releases_nothing(client, dropped):
         "in enter": (look_up, lock.__enter__, kept.clear),
     }
     with without_frame(*steps.get(dropped, (look_up, lock.__enter__))):
-        if kept and sys.version_info < (3, 14):  # there, the lookup looks like that of the statement
-            assert not isinstance(kept[0], types.MethodType)
         if dropped == "in the block":
             kept.clear()
         assert is_held(client)
@@ -70,8 +66,6 @@ def test_a_compiled_caller_that_asks_for_exit_ends_no_subscription_or_client(cli
 
 
 def test_a_signal_in_a_loop_releases_the_lock(client):
-    """Python 3.13 does not call ``__exit__`` at the end of this loop."""
-
     def task():
         with client.lock("held", ttl=3600):
             threading.Timer(0.02, signal.raise_signal, [signal.SIGUSR1]).start()

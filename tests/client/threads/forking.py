@@ -13,7 +13,6 @@ elif sys.argv[1] == "asyncio":
     sys.modules["uvloop"] = None
 
 import asyncio
-import ctypes
 import gc
 import multiprocessing
 import os
@@ -260,18 +259,6 @@ def the_child_closes_a_connection_in_its_handshake(_):
                 in_child(lambda: os._exit(len(connections(port))))()
 
 
-def fork_as_uwsgi(etcd, function):
-    """Fork without Python's handlers. The interpreter survives that only if no thread waits for its lock."""
-    paused, resumed, interval = threading.Event(), threading.Event(), sys.getswitchinterval()
-    sys.setswitchinterval(1000)
-    etcd._portal._loop.call_soon_threadsafe(lambda: paused.set() or resumed.wait())
-    paused.wait()
-    wait = in_child(function, ctypes.PyDLL(None).fork)
-    sys.setswitchinterval(interval)
-    resumed.set()
-    wait()
-
-
 def other_ways_to_fork(etcd):
     etcd.put("ways", "1")
     parents = connections()
@@ -286,8 +273,6 @@ def other_ways_to_fork(etcd):
     process.join()
     assert process.exitcode == 0
     assert etcd.get("ways")
-    if KIND != "gevent" and sys.version_info < (3, 13):  # later versions need their handlers
-        fork_as_uwsgi(etcd, read)
     assert connections() == parents
 
 

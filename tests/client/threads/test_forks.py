@@ -145,7 +145,7 @@ with Client(sys.argv[1], tls=Tls(ca=sys.argv[2]), timeout=60) as etcd:
 
 @pytest.mark.long
 @pytest.mark.parametrize("options", [(), ("py-call-uwsgi-fork-hooks",)])
-def test_newer_pythons_ask_uwsgi_for_their_fork_handlers(secured, options):
+def test_the_client_asks_uwsgi_for_the_fork_handlers_of_python(secured, options):
     command = [sys.executable, "-P", "-c", IN_A_MASTER_OF_UWSGI, *secured, *options]
     logged = subprocess.run(command, capture_output=True, text=True, check=True).stderr
-    assert ("--py-call-uwsgi-fork-hooks" in logged) == (sys.version_info >= (3, 13) and not options)
+    assert ("--py-call-uwsgi-fork-hooks" in logged) == (not options)

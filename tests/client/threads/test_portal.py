@@ -320,7 +320,7 @@ def test_an_interrupted_reader_misses_no_event(client: Client, member: Member) -
             for number in range(400):
                 writer.put("interrupted reader", str(number))
 
-    def read() -> None:  # in the loop itself, Python 3.14 may raise KeyboardInterrupt outside the try block
+    def read() -> None:
         for event in events:
             seen.append(event)
             if len(seen) == 400:

@@ -47,20 +47,15 @@ time.sleep(0.3)  # the client notices that its stream of renewals has ended
 """
 
 FIRST_AT_EXIT = """
-import atexit, sys, threading
+import atexit, sys
 from kvorum import etcd3
 from kvorum.client import Client
 
-port, threads = sys.argv[1:]
+port = sys.argv[1]
 early = etcd3.client("localhost", port)
-
-def refuse(_):
-    raise RuntimeError("can't create new thread at interpreter shutdown")
 
 @atexit.register
 def leave():
-    if threads == "refused":  # as in Python 3.12.0 to 3.12.2
-        threading.Thread.start = refuse
     early.put("at-exit", "yes")
     with Client(f"localhost:{port}", timeout=50) as late, late.lock("leaving"):
         print(late.get("at-exit").text)
@@ -103,10 +98,9 @@ def test_a_watch_can_be_closed_after_its_client(client: Client, kind: str) -> No
         watching.close()
 
 
-@pytest.mark.parametrize("threads", ["allowed", "refused"])
 @pytest.mark.long
-def test_the_first_call_may_come_in_atexit(member: Member, threads: str) -> None:
-    assert output_of(FIRST_AT_EXIT, member.client_port, threads) == "yes\n"
+def test_the_first_call_may_come_in_atexit(member: Member) -> None:
+    assert output_of(FIRST_AT_EXIT, member.client_port) == "yes\n"
 
 
 SLOW_EXIT = """

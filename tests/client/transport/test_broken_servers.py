@@ -467,7 +467,7 @@ def test_a_program_without_asyncio_is_told_what_to_use() -> None:
 
 
 def test_eager_tasks(tmp_path: Path) -> None:
-    """An eager task may have failed before its creator knows it. Python 3.12 has introduced them."""
+    """An eager task may have failed before its creator knows it."""
 
     async def run() -> None:
         loop = asyncio.get_running_loop()

@@ -28,7 +28,7 @@ def test_renewals_leave_a_connection_that_has_died_in_silence(
     greet = Served.connection_made
 
     def greet_late(served: Served, transport: asyncio.Transport) -> None:
-        asyncio.get_running_loop().call_soon(transport.pause_reading)  # Python 3.11.2 would ignore it now
+        transport.pause_reading()
         asyncio.get_running_loop().call_later(seconds_to_connect, greet, served, transport)
         asyncio.get_running_loop().call_later(seconds_to_connect, transport.resume_reading)
 

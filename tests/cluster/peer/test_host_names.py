@@ -1,4 +1,4 @@
-"""The socket of a connection that ends while it is made is closed exactly once, also with an old uvloop."""
+"""The socket of a connection that ends while it is made is closed exactly once."""
 
 import asyncio
 import gc
@@ -72,4 +72,4 @@ print(psutil.Process().num_threads())
 def test_a_connection_to_an_address_starts_no_thread() -> None:
     """uvloop ends the process if it cannot start its threads."""
     done = subprocess.run([sys.executable, "-c", _COUNT_THREADS], capture_output=True, text=True, check=True)
-    assert int(done.stdout) <= 2  # its pool has four; with an old uvloop the kernel adds one for io_uring
+    assert int(done.stdout) == 1

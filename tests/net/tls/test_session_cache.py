@@ -95,7 +95,7 @@ def contexts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[ssl.SSLCo
 def test_a_session_leaves_the_cache(contexts: tuple[ssl.SSLContext, ssl.SSLContext]) -> None:
     server, client = contexts
     channels = [Channel(server, server_side=True) for _ in range(MAX_CACHED_SESSIONS + 5)]
-    for channel in channels:  # they all stay, because older Pythons drop the session of a freed one
+    for channel in channels:
         channel.add(without_its_last_zero(connect(client, channel)))
         assert channel.decrypt() == b""
         channel.leave_cache()

@@ -81,7 +81,6 @@ def test_an_unknown_release_of_lmdb_is_refused_before_a_file_is_written(tmp_path
 
 @pytest.mark.slow
 def test_a_member_works_with_lmdb_1_0(tmp_path: Path):
-    """Releases of py-lmdb before 3 ignore the variable, and use LMDB 0.9."""
     env, backup = {"LMDB_DEFAULT_LIB_VERSION": "1"}, tmp_path / "backup.db"
     with Member(process.kvorum(), tmp_path / "m.etcd", flags=("--snapshot-count=5",), env=env) as member:
         with Client(member.endpoint) as client:

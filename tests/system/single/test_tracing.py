@@ -189,15 +189,6 @@ def test_a_malformed_request_is_answered_and_traced(start_member: StartMember, c
     assert [span.name for span in collector.spans()] == ["etcdserverpb.KV/Put"]
 
 
-def test_long_trace_fields_are_not_parsed(start_member: StartMember, collector: Collector) -> None:
-    """OpenTelemetry 1.45 needs four seconds for 60,000 spaces in such a field."""
-    member = start_traced(start_member, process.kvorum(), collector, rate=0)
-    for state in ("a=b", ",".join(f"{name}={'x' * 200}" for name in "abc")):
-        call(member, "KV/Put", pb.PutRequest(key=b"k"), (*TRACED, ("tracestate", state)))
-    member.stop()
-    assert {span.trace_state for span in collector.raw_spans()} == {"a=b", ""}
-
-
 def test_missing_packages_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.trace", None)
     with pytest.raises(ImportError, match=r'needs more packages: pip install "\.\[tracing\]"'):

@@ -22,7 +22,6 @@ from typing import Final, final
 
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import TEXT_PLAIN, HttpRequest, HttpResponse, error_response
-from kvorum.runtime import garbage
 from kvorum.telemetry.redaction import without_secrets
 
 PATH: Final = "/debug/pprof/"
@@ -37,7 +36,6 @@ _INDEX: Final = b"""cmdline              the command line
 goroutine            the stacks of all threads and tasks
 profile?seconds=30   the stacks of the event loop, with the number of samples of each
 """
-_collector_lock: Final = threading.Lock()
 
 
 def install_vars(http: HttpServer, raft_status: Callable[[], Mapping[str, object]]) -> None:
@@ -129,13 +127,8 @@ class Profiles:
 
 
 def _thread_stacks() -> dict[int, list[tuple[FrameType, int]]]:
-    """Return the frames of each thread with their line numbers, the outermost first.
-
-    Python 3.11 can begin a garbage collection while it creates the object for a frame. That frame's thread
-    may then run and end it, and the process crashes.
-    """
-    with _collector_lock, garbage.paused():
-        return {ident: [*traceback.walk_stack(top)][::-1] for ident, top in sys._current_frames().items()}
+    """Return the frames of each thread with their line numbers, the outermost first."""
+    return {ident: [*traceback.walk_stack(top)][::-1] for ident, top in sys._current_frames().items()}
 
 
 def _name(frame: FrameType) -> str:

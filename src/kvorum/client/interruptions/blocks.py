@@ -6,11 +6,8 @@ statement gets a callable of its own, to which nothing else refers, and a weak r
 tells exactly when the statement has ended. It does not matter whether the program still refers to the recipe.
 
 The end of that callable alone proves nothing, because compiled code has no frame, so its own lookups of
-``__exit__`` look like those of the statement that has called it. The guard therefore acts only if
-
-- the callable was called, which shows that its owner wanted to leave the block; or
-- the statement's frame drops it at the backward jump of a loop. Only an exception does that, and Python 3.13
-  skips ``__exit__`` there (python/cpython#130279).
+``__exit__`` look like those of the statement that has called it. The guard therefore acts only if the
+callable was called, which shows that its owner wanted to leave the block.
 
 Other lookups get the plain method, because a program that calls ``__enter__`` itself, or through an
 ``ExitStack``, may keep what it has taken for as long as it likes.
@@ -27,7 +24,6 @@ from opcode import opname
 from types import FrameType, FunctionType, MethodType
 from typing import Any, Final, final
 
-_WITH_INSTRUCTIONS: Final = ("BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")
 _beginning: Final[dict[int, weakref.ref[_Block]]] = {}
 """The blocks between the lookup of ``__exit__`` and the call of ``__enter__``, by the ID of their frame."""
 _leaving: Final[set[asyncio.Future[Any]]] = set()
@@ -37,14 +33,13 @@ _leaving: Final[set[asyncio.Future[Any]]] = set()
 class _Block:
     """One execution of a ``with`` statement. It wraps the context for asyncio, and leaves that only once."""
 
-    __slots__ = ("__weakref__", "_alarm", "_exit", "_frame", "_has_left", "_is_over", "context", "statement")
+    __slots__ = ("__weakref__", "_alarm", "_exit", "_has_left", "_is_over", "context", "statement")
 
     statement: weakref.ref[partial[Any]]
     """The callable that only the statement refers to."""
 
-    def __init__(self, context: Any, frame: FrameType, leave: Callable[..., object]) -> None:
+    def __init__(self, context: Any, leave: Callable[..., object]) -> None:
         self.context: Final = context
-        self._frame: Final = id(frame)
         # This wrapper is C code, so it counts a call before a signal can interrupt that.
         self._exit: Final = lru_cache(maxsize=0)(leave)
         self._alarm: object = None
@@ -74,11 +69,10 @@ class _Block:
         if (statement := self.statement()) is not None:
             self._alarm = weakref.ref(statement, partial(_clean_up, self, cleanup, os.getpid()))
 
-    def has_ended(self, frame: FrameType | None) -> bool:
-        """Return whether the statement is proven to be over, when a frame drops its callable."""
+    def has_ended(self) -> bool:
+        """Return whether the statement is proven to be over, when its callable is dropped."""
         self._alarm = None
-        is_at_jump = id(frame) == self._frame and _instruction(frame).startswith("JUMP_BACKWARD")
-        return is_at_jump or self._exit.cache_info().misses > 0
+        return self._exit.cache_info().misses > 0
 
     def call_exit(self, method: Callable[..., object], *error: object) -> object:
         """Call ``__exit__`` or ``__aexit__`` in this thread."""
@@ -99,13 +93,9 @@ class _Block:
             await self.context.__aexit__(asyncio.CancelledError, None, None)
 
 
-def _instruction(frame: FrameType | None) -> str:
-    return "" if frame is None else opname[frame.f_code.co_code[frame.f_lasti]]
-
-
 def _clean_up(block: _Block, cleanup: Callable[[], object], process: int, _: object) -> None:
     is_alive = process == os.getpid() and not sys.is_finalizing()  # a fork frees the other threads' frames
-    if is_alive and block.has_ended(sys._getframe().f_back):
+    if is_alive and block.has_ended():
         with suppress(RuntimeError):  # the loop is closed, and renews no lease any more
             cleanup()
 
@@ -133,7 +123,7 @@ class _ExitMethod:
         if context is None:
             return self._method
         frame = sys._getframe().f_back
-        if frame is None or _instruction(frame) not in _WITH_INSTRUCTIONS:
+        if frame is None or opname[frame.f_code.co_code[frame.f_lasti]] != "LOAD_SPECIAL":
             return MethodType(self._method, context)
         return self._bind(context, frame)
 
@@ -157,7 +147,7 @@ def guarded[C](cls: type[C]) -> type[C]:
     enter, leave = kind.__enter__, kind.__exit__
 
     def bind(self: Any, frame: FrameType) -> partial[Any]:
-        block = _Block(self._inner, frame, leave)
+        block = _Block(self._inner, leave)
         return _begin(block, frame, kind.wrap(self._portal, block))
 
     @wraps(enter)
@@ -176,7 +166,7 @@ def guarded_async[C](cls: type[C]) -> type[C]:
     enter, leave = kind.__aenter__, kind.__aexit__
 
     def bind(self: object, frame: FrameType) -> partial[Any]:
-        block = _Block(self, frame, _Block.call_exit)
+        block = _Block(self, _Block.call_exit)
         return _begin(block, frame, block, leave)
 
     @wraps(enter)
@@ -199,7 +189,7 @@ def guarded_by[C](name: str) -> Callable[[type[C]], type[C]]:
         leave = kind.__exit__
 
         def bind(self: object, frame: FrameType) -> partial[Any]:
-            block = _Block(self, frame, _Block.call_exit)
+            block = _Block(self, _Block.call_exit)
             statement = block.exit_for_statement(block, leave)
             block.guard(getattr(self, name))
             return statement

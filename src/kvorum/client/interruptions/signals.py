@@ -41,8 +41,8 @@ def _code_of(handler: object) -> object:
 def acquire(lock: threading.RLock) -> None:
     """Acquire a lock, such that no handler runs until a ``try`` that follows this call has begun.
 
-    Python 3.14 can run a handler between ``__enter__`` and the block of a ``with``, and all versions do so
-    after a direct call of ``acquire``. None does after unpacking an iterator, or after a Python function.
+    Python can run a handler after a direct call of ``acquire``, but not after unpacking an iterator, or after
+    a Python function.
     """
     (_,) = map(lock.acquire, (True,))
 

@@ -53,13 +53,6 @@ class _Outcome[T]:
         self._loop = loop
         loop.call_soon_threadsafe(self._begin)
 
-    def run_loop(self) -> None:
-        """Run a loop that has no thread in this one, until the coroutine has ended."""
-        assert self._loop is not None
-        self._loop.run_until_complete(asyncio.sleep(0))
-        if self._task is not None:
-            self._loop.run_until_complete(asyncio.wait([self._task]))
-
     def wait(self) -> T:
         """Return the coroutine's result, or raise its exception."""
         self._done.acquire()
@@ -123,8 +116,7 @@ class Portal:
 
     The thread begins with the first coroutine, and ends with ``close`` or with the program. A ``brief``
     portal is for programs that make few calls: it starts sooner, and is slower. After a fork, the child's
-    first coroutine begins another thread with another event loop. If Python refuses a thread in ``atexit``,
-    the loop runs in the caller's thread, and only during calls.
+    first coroutine begins another thread with another event loop.
     """
 
     def __init__(self, *, brief: bool = False) -> None:
@@ -187,8 +179,6 @@ class Portal:
             acquire(lock := self._lock)
             try:
                 outcome.begin(self._running_loop())
-                if self._thread is None:
-                    outcome.run_loop()
             finally:
                 lock.release()
             # Between here and the program, no caller may call anything, since a signal could interrupt that.
@@ -280,10 +270,7 @@ class Portal:
         if loop is None:
             if last is not None:
                 last.close()
-        elif self._thread is None:
-            if asyncio._get_running_loop() is None:
-                _run(loop)
-        elif not self._blocks_loop():  # the garbage collector may close the client
+        elif self._thread is not None and not self._blocks_loop():  # the garbage collector may close it
             self._thread.join()
 
     def _blocks_loop(self) -> bool:
@@ -310,22 +297,16 @@ class Portal:
     def _begin(self) -> asyncio.AbstractEventLoop:
         uwsgi.prepare(_pause_loops, _resume_loops, green=has_green_threads())
         loop = _new_loop(brief=self._brief)
-        thread: threading.Thread | None
         thread = threading.Thread(target=_run, args=(loop,), name="kvorum-client", daemon=True)
         try:
             thread.start()
-        except BaseException as error:  # after an interruption, the thread may run already
-            if (
-                not is_too_late_for_threads(error)
-                or threading.current_thread() is not threading.main_thread()
-            ):
-                loop.call_soon_threadsafe(loop.stop)
-                raise
-            thread = None
+        except BaseException:  # after an interruption, the thread may run already
+            loop.call_soon_threadsafe(loop.stop)
+            raise
         if self._closed or self._loop is not None:  # a signal's handler has used the client meanwhile
             loop.call_soon_threadsafe(loop.stop)
             return self._running_loop()
-        self._has_system_thread = thread is not None and not has_green_threads()
+        self._has_system_thread = not has_green_threads()
         self._loop, self._thread = loop, thread
         _started[id(self)] = self
         return loop
@@ -359,12 +340,7 @@ def _pause_loops() -> None:
         return
     for reference in _started.valuerefs():
         portal = reference()
-        if (
-            portal is None
-            or (loop := portal._loop) is None
-            or portal._thread is None
-            or portal._blocks_loop()
-        ):
+        if portal is None or (loop := portal._loop) is None or portal._blocks_loop():
             continue
         paused, resumed = threading.Lock(), threading.Lock()
         paused.acquire()
@@ -408,11 +384,6 @@ atexit.register(id, _ProgramEnd())
 def has_green_threads() -> bool:
     """Return whether gevent or eventlet runs all threads in one thread of the system."""
     return _thread.start_new_thread.__module__ != "_thread"
-
-
-def is_too_late_for_threads(error: BaseException) -> bool:
-    """Return whether Python has refused a thread because the program ends, as 3.12.0 to 3.12.2 do."""
-    return "at interpreter shutdown" in str(error)
 
 
 def _closed() -> EtcdError:

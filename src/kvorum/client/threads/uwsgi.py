@@ -2,11 +2,11 @@
 
 By default, uWSGI runs none of Python's fork handlers. If another thread holds the GIL or waits for it during
 the fork, the worker deadlocks. So a process that has yet to fork pauses its event loops from the fork
-handlers of the C library. From Python 3.13 on, that is not enough: the interpreter keeps a table of waiting
-threads, which only its own handler clears, and a worker that uses an inherited entry can crash.
+handlers of the C library. That is not always enough: the interpreter keeps a table of waiting threads,
+which only its own handler clears, and a worker that uses an inherited entry can crash.
 
-Before version 2.0.27, uWSGI also keeps the GIL between requests unless it has ``--enable-threads``. Calls
-and the locks within a request still work then, so the client warns instead of refusing.
+Greenlets run between requests only with ``--gevent``. Calls and the locks within a request also work without
+it, so the client warns instead of refusing.
 """
 
 import atexit
@@ -24,8 +24,6 @@ from kvorum.client import limits
 from kvorum.client.threads import forks
 
 _LOGGER: Final = logging.getLogger("kvorum.client.uwsgi")
-_LOOP_OPTIONS: Final = ("gevent", "asyncio", "tornado")
-"""With these, a worker waits for requests in Python, which releases the GIL."""
 _HOOK_OPTIONS: Final = ("py-call-uwsgi-fork-hooks", "py-call-osafterfork")
 """With these, a worker runs Python's fork handlers."""
 _APPLICATION_OPTIONS: Final = ("module", "wsgi", "wsgi-file", "file", "eval", "paste", "ini-paste", "pecan")
@@ -34,11 +32,7 @@ _SETTLE_SECONDS: Final = 0.001
 
 def suspends_threads(*, green: bool) -> bool:
     """Return whether this is a process of uWSGI in which the client's thread stops between requests."""
-    if (server := _server()) is None:
-        return False
-    if green:
-        return "gevent" not in server.opt
-    return not server.has_threads and not any(name in server.opt for name in _LOOP_OPTIONS)
+    return green and (server := _server()) is not None and "gevent" not in server.opt
 
 
 def prepare(pause: Callable[[], None], resume: Callable[[], None], *, green: bool) -> None:
@@ -48,23 +42,23 @@ def prepare(pause: Callable[[], None], resume: Callable[[], None], *, green: boo
     if suspends_threads(green=green):
         _warn(
             "uWSGI stops the client's thread between requests, so leases and locks expire there, and watches "
-            f"receive nothing; start uWSGI with {'--gevent' if green else '--enable-threads'}"
+            "receive nothing; start uWSGI with --gevent"
         )
     if green or not _will_fork(server):
         return
     if not _guard_forks(pause, resume):
         _warn("uWSGI's workers can deadlock if the client is used before the fork; start it with --lazy-apps")
-    elif sys.version_info >= (3, 13) and not any(name in server.opt for name in _HOOK_OPTIONS):
+    elif not any(name in server.opt for name in _HOOK_OPTIONS):
         _warn(
-            "on Python 3.13 and later, uWSGI's workers can crash if the client is used before the fork; "
+            "uWSGI's workers can crash if the client is used before the fork; "
             "start it with --py-call-uwsgi-fork-hooks or --lazy-apps"
         )
 
 
 def check_renewals(*, green: bool) -> None:
-    """Warn about a lease in a master process that will run neither greenlets nor threads."""
+    """Warn about a lease in a master process that will run no greenlets."""
     server = _server()
-    if server is not None and _will_fork(server) and server.masterpid() and (green or not server.has_threads):
+    if green and server is not None and _will_fork(server) and server.masterpid():
         _warn("uWSGI's master renews no lease after the import; to keep one, start uWSGI with --lazy-apps")
 
 

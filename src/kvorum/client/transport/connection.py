@@ -21,7 +21,6 @@ from kvorum.client.limits import (
 )
 from kvorum.client.security import Tls, context_of, latest_context, server_name_of
 from kvorum.client.threads import forks
-from kvorum.client.threads.portal import is_too_late_for_threads
 from kvorum.net import forward_proxy, host_names
 from kvorum.net.http2.client import ClientCall, ClientEngine
 from kvorum.net.http2.frames import ACK, HEADER_SIZE, PING, encode_fields, frame
@@ -123,7 +122,7 @@ class MemberConnection(asyncio.Protocol):
         if proxy := forward_proxy.proxy_for(address.host, address.port):
             return await cls._open(address, options, proxy)
         failures: list[OSError] = []
-        for *_, found in await _look_up(address):
+        for *_, found in await host_names.addresses(address.host, address.port):
             try:
                 return await cls._open(address, options, host_names.numeric_host(found))
             except OSError as error:
@@ -477,13 +476,3 @@ def _alerting(connected: socket.socket) -> Iterator[None]:
             with suppress(OSError):
                 spare.send(_BAD_CERTIFICATE_ALERT)
             raise
-
-
-async def _look_up(address: Address) -> list[tuple[Any, ...]]:
-    """Return the addresses of a member's host, also in ``atexit``."""
-    try:
-        return await host_names.addresses(address.host, address.port)
-    except OSError as error:
-        if not is_too_late_for_threads(error):
-            raise
-    return socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)

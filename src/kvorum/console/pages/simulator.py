@@ -36,10 +36,11 @@ async def simulate(call: PageCall) -> AsyncGenerator[Answer]:
     lines: asyncio.Queue[bytes] = asyncio.Queue(1)
     running = asyncio.create_task(_run(arguments, lines))
     running.add_done_callback(lambda task: task.cancelled() or task.exception())  # it may have no caller
-    running.add_done_callback(lambda _: None if lines.full() else lines.put_nowait(b""))
+    running.add_done_callback(lambda _: lines.shutdown())
     try:
-        while not (running.done() and lines.empty()) and (line := await lines.get()):
-            yield {"events": json.loads(line)}
+        with suppress(asyncio.QueueShutDown):
+            while True:
+                yield {"events": json.loads(await lines.get())}
         running.result()
     finally:
         running.cancel()

@@ -199,7 +199,6 @@ class _Cluster:
         yield from history_findings(members, self._shell)
         yield from lease_findings(members, self._shell)
         yield from self._archive()
-        yield from self._archive_encryption()
         yield from self._access()
         yield from self._token()
 
@@ -266,15 +265,6 @@ class _Cluster:
             advice = "The leader's log says why uploads fail. Until they work, save backups:"
             commands = [backup_command(self._shell, best.endpoint, self._facts.now, is_rescue=False)]
             yield Trouble(level, "archive", name, "The archive lags behind", evidence, advice, commands)
-
-    def _archive_encryption(self) -> Iterator[Trouble]:
-        archiving = [one for one in self._facts.members if one.report.archive_max_lag_seconds]
-        plain = [name_of(one) for one in archiving if not one.report.encrypts_archive]
-        for name in plain if len(plain) < len(archiving) else ():
-            summary = f"{name} does not encrypt the archive, although other members do"
-            evidence = "It has no --archive-recipient. A member of release 0.3.0 then uploads plain text."
-            advice = "Restart it with the flag. kvorumutl archive verify counts the unencrypted files."
-            yield Trouble("action", "archive-encryption", name, summary, evidence, advice)
 
     # --- clients ------------------------------------------------------------------------------------------
 

@@ -76,11 +76,11 @@ def _may_list(peer: PeerStatus, own: PeerStatus) -> bool:
 
 
 def _is_healthy(own: PeerStatus, responses: Responses) -> bool:
-    """Return whether all members follow one leader, need nothing, and would call if that changed."""
+    """Return whether all members follow one leader and need nothing. They would call if that changed."""
     if responses.silent or responses.callers:
         return False
     members = own, *responses.statuses
-    return all(member.calls or member.admits for member in members) and all(
+    return all(
         member.is_current and member.leader == own.leader and not member.is_damaged for member in members
     )
 

@@ -92,7 +92,7 @@ class PeerStatus:
     admits: bool = False
     """Whether it has one of the flags, and so accepts requests to join."""
     calls: bool = False
-    """Whether it calls its peers when its status changes. In release 0.3.0, only those that admit do so."""
+    """Whether it calls its peers when its status changes, as all do. Only release 0.4.0 reads it."""
     waits_for: str = ""
     stays_learner: bool = False
     """Whether it would not ask for a promotion."""

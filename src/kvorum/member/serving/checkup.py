@@ -110,7 +110,6 @@ class CheckupService:
         of_cpu, of_disk = causes_of(slow, node.ready.timeline.stalls)
         compacted = node.background_jobs.compaction_times.last_ended or self._started
         response = pb.VitalsResponse(
-            last_field=41,
             release=__version__,
             commit=COMMIT,
             instance=self._instance,

@@ -11,7 +11,7 @@ import ssl
 from collections.abc import Sequence
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import Any, Final, cast, final
+from typing import Final, final
 
 lazy import dns.exception
 lazy import dns.resolver
@@ -21,8 +21,6 @@ from kvorum.net.host_names import addresses, look_up
 from kvorum.net.tls.certificate import Certificate, go_strings
 from kvorum.net.tls.info import TlsInfo
 
-_DER: Final = 2
-"""``_ssl.ENCODING_DER``."""
 HOSTS_FILE = "/etc/hosts"  # not final: tests change it
 
 
@@ -35,12 +33,6 @@ class NameRefusedError(ssl.SSLError):
         self.certificate: Final = certificate
 
 
-def shown_chain(session: ssl.SSLObject | ssl.SSLSocket) -> list[bytes]:
-    """Return the certificates that a peer has sent so far as DER, its own first."""
-    inner = cast("Any", session)._sslobj  # the method is public since Python 3.13
-    return [one.public_bytes(_DER) for one in inner.get_unverified_chain() or ()]
-
-
 def shown_certificates(session: ssl.SSLObject) -> tuple[Certificate, ...]:
     """Return the certificates of a peer that must have sent one, its own first.
 
@@ -50,7 +42,7 @@ def shown_certificates(session: ssl.SSLObject) -> tuple[Certificate, ...]:
     own = session.getpeercert(binary_form=True)
     if own is None:
         raise ValueError("a certificate was requested, but the peer sent none")
-    return tuple(map(Certificate.parse, shown_chain(session) or [own]))
+    return tuple(map(Certificate.parse, session.get_unverified_chain() or [own]))
 
 
 def name_refusal(info: TlsInfo, certificate: Certificate) -> str:

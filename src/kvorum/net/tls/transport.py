@@ -112,10 +112,7 @@ class TlsTransport(asyncio.Protocol):
         except ssl.SSLError:
             self.abort()
             return
-        if type(self._transport).__module__ == "uvloop.loop":
-            self._transport.writelines(records)
-        else:  # in some releases, asyncio's method never pauses the protocol (CVE-2024-12254)
-            self._transport.write(b"".join(records))
+        self._transport.writelines(records)
 
     def can_write_eof(self) -> bool:
         """Return False: TLS has no half-closed connections."""

@@ -45,8 +45,6 @@ TRACE_TEXT_CHARACTERS: Final = 4096
 TRACE_CLOSE_SECONDS: Final = 1.0
 """How long a member that stops waits for the collector to accept the last traces."""
 
-_MAX_FIELD_CHARACTERS: Final = 512
-"""Longer header fields are ignored, as W3C allows. OpenTelemetry before 1.46 takes seconds to parse some."""
 _SERVER_ERRORS: Final = frozenset(
     {UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS}
 )
@@ -134,11 +132,7 @@ class Traces(Interceptor):
     def end(self, call: CallRecord) -> None:
         """Create the spans of a call, unless it is not traced."""
         assert isinstance(call, GrpcCall)
-        fields = {
-            name: value
-            for name, value in call.request.fields
-            if name in ("traceparent", "tracestate") and len(value) <= _MAX_FIELD_CHARACTERS
-        }
+        fields = {name: value for name, value in call.request.fields if name in ("traceparent", "tracestate")}
         if not fields and not self._traces_others:
             return
         end = time.time_ns()

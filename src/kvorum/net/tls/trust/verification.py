@@ -18,7 +18,7 @@ from functools import lru_cache
 from typing import Any, Final, cast, final
 
 from kvorum.base.host_port import split_host_port
-from kvorum.net.tls.certificate_policy import check_names, shown_chain
+from kvorum.net.tls.certificate_policy import check_names
 from kvorum.net.tls.info import TlsInfo
 from kvorum.net.tls.pem import Block, as_file, text_of
 from kvorum.net.tls.trust.chain_link import EXPIRED
@@ -50,7 +50,7 @@ class _ClientSession(ssl.SSLObject):
         try:
             super().do_handshake()
         except ssl.SSLWantReadError:
-            if shown_chain(self):
+            if self.get_unverified_chain():
                 self._verify()
             raise
         self._verify()
@@ -58,7 +58,7 @@ class _ClientSession(ssl.SSLObject):
     def _verify(self) -> None:
         if self._is_verified:
             return
-        context, shown = cast("ClientContext", self.context), shown_chain(self)
+        context, shown = cast("ClientContext", self.context), self.get_unverified_chain()
         try:
             context.authorities.verify_server(shown, self.names)
             check_names(context.info, shown[0])
@@ -75,7 +75,7 @@ class _ClientSocket(ssl.SSLSocket):
     def do_handshake(self, block: bool = False) -> None:
         super().do_handshake(block)
         authorities = cast("ClientContext", self.context).authorities
-        authorities.verify_server(shown_chain(self), [self.server_hostname or ""])
+        authorities.verify_server(self.get_unverified_chain(), [self.server_hostname or ""])
 
 
 @final
@@ -132,7 +132,7 @@ class _ServerSession(ssl.SSLObject):
                     self._name_refusal = None  # a cycle: its traceback refers to this session
             error.verify_message = self._refusal or error.verify_message
             raise
-        if (shown := shown_chain(self)) != self._accepted:
+        if (shown := self.get_unverified_chain()) != self._accepted:
             authorities.verify_client(shown)
         self._accepted = None
         self.context = _trusting_only()  # it has no callback, which would run for each record

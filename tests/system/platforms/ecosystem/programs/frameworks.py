@@ -100,9 +100,21 @@ def _django(command, project):
     assert not re.search("Traceback|start (uWSGI|it) with", project.log.read_text())
 
 
+def _without_gevents_loop(project):
+    with project.serving("uwsgi --master --gevent-early-monkey-patch --module wsgi"):
+        assert "start uWSGI with --gevent" in project.log.read_text()
+        assert project.get("greet") == "Hej"
+        project.crash_leader()
+        for greeting in ("Hola", "Salut"):
+            project.etcd.put("config/greeting", greeting)
+            project.idle(2)
+            assert re.fullmatch(rf"{greeting} False|\w+ True", project.get("cached"))
+        wait_until(lambda: project.get("cached") == "Salut False", "a current value")
+
+
 def _forks(command, project):
     """With a queue of connections, a worker that deadlocks would leave the others to respond. So ask each."""
-    with project.serving(f"{command} --enable-threads --processes 12 --module busy"):
+    with project.serving(f"{command} --processes 12 --module busy"):
         for _ in range(12):
             process, greeting = project.get("").split()
             assert greeting == "Hej"
@@ -151,6 +163,7 @@ _IN_UWSGI = _servers(
 ) | {
     "forks of a busy master": partial(_forks, "uwsgi --master"),
     "forks without a master": partial(_forks, "uwsgi"),
+    "greenlets without --gevent": _without_gevents_loop,
 }
 
 
