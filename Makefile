@@ -29,8 +29,9 @@ help: ## list the targets
 	@for target in $(FIRST); do sed -nE "/^$$target:/$(DESCRIBE)" Makefile; done | expand -t 17
 	@sed -nE '$(FIRST:%=/^%:/d;) s/^##@ (.*)/\n\1:/p; $(DESCRIBE)' Makefile | expand -t 17
 
-# A clone that was moved or copied needs a new environment.
+# A clone that was moved or copied needs a new environment, and so does one that has used an older Python.
 MOVED := $(shell [[ -s $(VENV)/.path && ! $$(<$(VENV)/.path) -ef $(VENV) ]] && echo moved)
+MOVED += $(if $(wildcard $(VENV)/lib/python3.1[0-4]),moved)
 .PHONY: moved
 
 $(VENV)/.run: requirements/run.lock pyproject.toml $(MOVED)

@@ -6,7 +6,7 @@ python=$1 directory=$2
 own_python=$directory/bin/python
 unfinished=$directory/.unfinished-$(cksum <<<"${*:3}" | cut -d' ' -f1) # one mark for each installation
 log=$directory/install.log
-is_supported='import sys; sys.exit(sys.version_info < (3, 11))'
+is_supported='import sys; sys.exit(sys.version_info < (3, 15))'
 
 fail() {
   echo "$1" >&2
@@ -47,11 +47,14 @@ is_usable() {
 }
 
 create() {
-  local version remedy='install a newer one, and name it, as in `make run PYTHON=python3.15`.'
+  local version needs='Kvorum needs Python 3.15 or newer'
+  local remedy='get it with `micromamba create -y -p ~/python3.15 -c conda-forge python=3.15 && export PYTHON=~/python3.15/bin/python3`'
+  remedy+=' or `uv python install 3.15`, and run make again.'
+  if [[ $python == python3 ]] && ! python3 -c "$is_supported" && python3.15 -c ''; then python=python3.15; fi 2>/dev/null
   # $python is not quoted, because it may be a command with arguments.
   version=$($python -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null) ||
-    fail "Kvorum needs Python 3.11 or newer, but $python does not run: ${remedy/a newer one/Python}"
-  $python -c "$is_supported" || fail "Kvorum needs Python 3.11 or newer, but $python is $version: $remedy"
+    fail "$needs, but $python does not run: $remedy"
+  $python -c "$is_supported" || fail "$needs, but $python is $version: $remedy"
   $python -c 'import sys; sys.exit(sys.maxsize < 1 << 32)' ||
     fail "A member needs a 64-bit system, but $python has 32 bits. For kvorumctl and the client alone, use \`pip install .\`."
   rm -rf "$directory"/{bin/python*,lib/python*,.run,.dev}
@@ -75,9 +78,8 @@ explain_failure() {
   [[ $packages && $packages != kvorum ]] || fail "$errors"
   version=$("$own_python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
   fail "There is no wheel of $packages for Python $version on this machine, and pip could not build one: see $log.
-Install a C compiler, patch and Python's header files (on Debian and Ubuntu, \`apt install build-essential python3-dev libffi-dev\`),
-and Rust if that log asks for it. Then run make again.
-Or remove $directory and name a Python that has wheels, as in \`make run PYTHON=python3.15\`."
+Install a C compiler, patch and Python's header files (on Debian and Ubuntu, \`apt install build-essential python$version-dev libffi-dev\`),
+and Rust if that log asks for it. Then run make again."
 }
 
 is_usable || create

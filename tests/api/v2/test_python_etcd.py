@@ -1,6 +1,6 @@
 """python-etcd 0.4.5, a v2 client that Python programs used in 2015, against Kvorum.
 
-It runs unchanged on Python 3.11 with current releases of urllib3 and dnspython, apart from deprecation
+It runs unchanged with current releases of urllib3 and dnspython, apart from deprecation
 warnings for ``getheader`` and ``warn``. It has no elections, because etcd 2.0 removed them. Its classes for
 users and roles expect lists of names, as etcd 2.1 returned them, and also fail with later releases of etcd.
 """

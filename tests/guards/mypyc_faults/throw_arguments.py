@@ -1,4 +1,4 @@
-"""``await`` and ``yield from`` call ``throw`` with three arguments, which Python 3.12 deprecates."""
+"""``await`` and ``yield from`` call ``throw`` with three arguments, which Python deprecates."""
 
 from collections.abc import Generator
 from typing import Any

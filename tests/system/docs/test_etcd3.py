@@ -52,14 +52,7 @@ def test_sitecustomize_moves_a_program_that_is_not_edited(kvorum: Member, tmp_pa
     assert printed == "kvorum.etcd3\n(None, None)\n"
 
 
-def test_the_pins_of_protobuf_that_can_stay_are_those_that_the_package_allows() -> None:
-    """``make test-lowest`` runs the client with the oldest of them."""
+def test_the_page_names_the_protobuf_that_the_package_needs() -> None:
     dependencies = tomllib.loads(page("pyproject.toml"))["project"]["dependencies"]
     (needed,) = (Requirement(one) for one in dependencies if one.startswith("protobuf"))
     assert f"`{needed}`" in PAGE
-    allowed = list(needed.specifier.filter(["3.19.6", "3.20.0", "3.20.1", "3.20.2", "3.20.3"]))
-    rows = re.findall(r"^\| (`protobuf.*) \| (.*) \|$", PAGE, re.MULTILINE)
-    assert len(rows) == 2
-    for pins, advice in rows:
-        for pin in re.findall("`(.*?)`", pins):
-            assert any(Requirement(pin).specifier.filter(allowed)) == ("can stay" in advice), pin

@@ -20,10 +20,10 @@ ROOT = Path(__file__).parents[3]
 @pytest.mark.parametrize(
     ("defect", "remedy"),
     [
-        ("sys.version_info = (3, 9, 2)", "is 3.9: install a newer one"),
+        ("sys.version_info = (3, 14, 2)", "is 3.14: get it with `micromamba create"),
         ("sys.modules['ensurepip'] = None", "lacks venv: install it"),
         ("sys.maxsize = 2**31 - 1", "needs a 64-bit system"),
-        ("sys.exit(127)", "does not run: install Python"),
+        ("sys.exit(127)", "does not run: get it with"),
     ],
 )
 def test_an_unsuitable_python_gets_one_line_with_the_remedy(tmp_path, target, defect, remedy):
@@ -39,6 +39,27 @@ def test_an_unsuitable_python_gets_one_line_with_the_remedy(tmp_path, target, de
     (line,) = (line for line in done.stderr.splitlines() if not line.startswith("make"))
     assert remedy in line
     assert not (tmp_path / ".venv").exists()
+
+
+@pytest.mark.slow
+def test_an_older_python_is_passed_over_and_its_environment_replaced(tmp_path):
+    for name in ("Makefile", "pyproject.toml", "requirements", "scripts", "src", "README.md", "LICENSE"):
+        (tmp_path / name).symlink_to(ROOT / name)
+    older = tmp_path / ".venv/bin/python"
+    older.parent.mkdir(parents=True)
+    older.write_text(f"#!{sys.executable}\nimport sys\nsys.version_info = (3, 14, 2)\nexec(sys.argv[2])\n")
+    older.chmod(0o755)
+    (tmp_path / ".venv/lib/python3.14").mkdir(parents=True)
+    for name in ("pyvenv.cfg", ".run"):
+        (tmp_path / ".venv" / name).touch()
+    shutil.copy(older, tmp_path / "python3")
+    (tmp_path / "python3.15").symlink_to(Path(sys.executable).resolve())
+    variables = os.environ | PROXIES | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "PYTHON": "python3"}
+    subprocess.run(["make", ".venv/.run"], cwd=tmp_path, env=variables, check=True)
+    assert "Kvorum Version" in subprocess.check_output(
+        [tmp_path / ".venv/bin/kvorum", "--version"], text=True
+    )
+    assert not (tmp_path / ".venv/lib/python3.14").exists()
 
 
 @pytest.mark.slow

@@ -111,13 +111,14 @@ def test_the_first_steps_of_a_new_user_work(tmp_path: Path) -> None:
     assert any(result.endswith(" s") for result in results.values()), results
 
 
-def test_an_installation_does_not_break_the_client_etcd3(tmp_path: Path) -> None:
-    """That client cannot be imported beside a newer protobuf."""
+def test_the_client_etcd3_works_in_the_same_program(tmp_path: Path) -> None:
+    """The installation replaces its protobuf, so it needs the setting that docs/using/etcd3.md names."""
     run(sys.executable, "-m", "venv", tmp_path)
     python = tmp_path / "bin" / "python"
     run(python, "-m", "pip", "-q", "install", "etcd3==0.12.0", "protobuf==3.20.3")
     run(python, "-m", "pip", "-q", "install", ROOT)
-    assert run(python, "-c", BESIDE_ETCD3, cwd=tmp_path) == "green\n"
+    setting = {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
+    assert run(python, "-c", BESIDE_ETCD3, cwd=tmp_path, **setting) == "green\n"
 
 
 def test_the_reference_has_the_docstrings() -> None:

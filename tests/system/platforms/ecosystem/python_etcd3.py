@@ -1,6 +1,6 @@
 """Install python-etcd3 0.12 so that it works with the current protobuf.
 
-Its generated modules need protobuf 3.20, which has no compiled implementation for Python 3.11 and newer. So
+Its generated modules need protobuf 3.20, which has no compiled implementation for a current Python. So
 they are generated again, from the descriptors that they contain. The library's own code stays as it is.
 """
 

@@ -20,7 +20,7 @@ from tests.system.platforms.ecosystem.environments import installer
 from tests.system.platforms.ecosystem.program import Outcome, Program, Store
 from tests.system.platforms.ecosystem.stages import lead_through
 
-_VERSION: Final = "4.1.6"
+_VERSION: Final = "5.0.0"
 _WAIT_SECONDS: Final = 120.0
 """The slowest stage waits for a TTL of 20 s, the shortest that Patroni accepts, and for PostgreSQL."""
 
