@@ -7,6 +7,7 @@ one. So a timeline never expires as a whole.
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing
+from itertools import batched
 from math import inf
 from typing import Final, NamedTuple
 
@@ -135,8 +136,7 @@ def delete(pruning: Pruning, step: BeginStep) -> None:
     ]
     with step("Deleting files", len(unneeded), str) as progress:
         for group in filter(None, groups):
-            for at in range(0, len(group), _DELETED_AT_ONCE):
-                some = group[at : at + _DELETED_AT_ONCE]
+            for some in batched(group, _DELETED_AT_ONCE, strict=False):
                 files.delete(some)
                 progress.add(len(some))
             if left := set(group).intersection(files.names()):

@@ -65,10 +65,10 @@ LEAVE_SECONDS: Final = 1.0
 """How long a removed member keeps running, so that the others learn of its removal (etcd:
 ``stopWithDelay``)."""
 
-Done = Callable[[EtcdError | None], None]
-Confirm = Callable[[], Awaitable[None]]
+type Done = Callable[[EtcdError | None], None]
+type Confirm = Callable[[], Awaitable[None]]
 """Raises if the newest users do not allow a change. It needs a quorum, so the strict check comes before."""
-Check = Callable[[], None]
+type Check = Callable[[], None]
 """Raises EtcdError if a change endangers the quorum of the current members."""
 _NO_CHANGE: Final = ConfChange(CONF_CHANGE_UPDATE_NODE, NONE)
 _VERSIONS_WITHOUT_PATHS: Final = (None, "3.0.0", "3.4.0", "3.5.0")

@@ -55,7 +55,7 @@ LEASE_NOT_FOUND_TTL: Final = -1
 
 type Results[T] = list[T | None] | None
 """The result of each lease in a batch, or None if it needs a single request. None if the batch has failed."""
-Sender = tuple[int, int]
+type Sender = tuple[int, int]
 """The member that has forwarded a batch, and its term at that moment."""
 NO_SENDER: Final = (0, 0)
 

@@ -39,7 +39,7 @@ LIST: Final = "list"  # comma-separated texts in their order
 GATES: Final = "gates"  # feature gates; a repeated flag adds to the earlier ones
 IGNORED: Final = "ignored"  # flags of etcd 0.4, accepted without effect
 
-Value = bool | int | Duration | str | tuple[str, ...] | tuple["Url", ...]
+type Value = bool | int | Duration | str | tuple[str, ...] | tuple[Url, ...]
 
 
 class FlagError(Exception):

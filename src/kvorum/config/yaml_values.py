@@ -35,7 +35,7 @@ class Scalar:
     value: bool | int | float | str
 
 
-Node = Scalar | list["Node"] | dict[str, "Node"] | None
+type Node = Scalar | list[Node] | dict[str, Node] | None
 
 
 def read_yaml(data: bytes) -> Node:

@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from itertools import batched
 from math import inf
 from typing import Any, Final, final
 
@@ -27,8 +28,8 @@ async def read_each[Subject, Result](
 ) -> list[Result]:
     """Return the result for each subject. Only a few reads run at the same time."""
     results: list[Result] = []
-    for at in range(0, len(subjects), limits.READS_AT_ONCE):
-        results += await asyncio.gather(*map(read, subjects[at : at + limits.READS_AT_ONCE]))
+    for some in batched(subjects, limits.READS_AT_ONCE, strict=False):
+        results += await asyncio.gather(*map(read, some))
     return results
 
 

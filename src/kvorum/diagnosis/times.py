@@ -5,7 +5,8 @@ All members are asked, because one of them may have been down or behind at that 
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from itertools import batched
 from typing import Final, NamedTuple, final
 
 from kvorum.base.golang import MAX_INT64
@@ -52,7 +53,7 @@ async def spans_of(
     spans = dict.fromkeys(revisions, TimeRange())
     quick, wanted = client.with_timeout(limits.STATUS_SECONDS), list(spans)
 
-    async def ask(endpoint: str, part: list[int]) -> None:
+    async def ask(endpoint: str, part: Sequence[int]) -> None:
         request = RevisionTimesRequest(revisions=part)
         try:
             found = await inspect.ask(quick, endpoint, "Timing/RevisionTimes", request, RevisionTimesResponse)
@@ -63,8 +64,8 @@ async def spans_of(
             if 0 < one.earliest_ms <= one.latest_ms < limits.LAST_TIME_MS:
                 spans[revision] = min(spans[revision], TimeRange(one.earliest_ms, one.latest_ms), key=_length)
 
-    for at in range(0, len(wanted), TIMED_REVISIONS):
-        await asyncio.gather(*[ask(one, wanted[at : at + TIMED_REVISIONS]) for one in endpoints])
+    for some in batched(wanted, TIMED_REVISIONS, strict=False):
+        await asyncio.gather(*[ask(one, some) for one in endpoints])
     return spans
 
 

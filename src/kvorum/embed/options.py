@@ -4,7 +4,6 @@ import logging
 import math
 import os
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final, final
 
 from kvorum.embed.flags import check_tls, kept_directory
@@ -20,7 +19,7 @@ class _Usual(float):
 
 
 USUAL_TIMEOUT: Final[float] = _Usual(START_SECONDS)
-NO_PEERS: Final[Peers] = MappingProxyType({})
+NO_PEERS: Final[Peers] = frozendict()
 _RETENTION_FLAGS: Final = ("auto-compaction-retention", "experimental-auto-compaction-retention")
 _PEER_ADDRESS_FLAGS: Final = ("listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster")
 

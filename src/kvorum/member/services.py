@@ -6,7 +6,7 @@ from typing import Final, final
 
 from kvorum.telemetry.logging import Logger
 
-Step = Callable[[], Awaitable[object] | None]
+type Step = Callable[[], Awaitable[object] | None]
 
 
 @final

@@ -18,7 +18,7 @@ from kvorum.storage.mvcc.keyvalue import is_delete, key_of
 from kvorum.storage.mvcc.scan import STEP_KEYS
 from kvorum.telemetry.logging import Logger
 
-OnChange = Callable[[bytes, bytes | None], None]
+type OnChange = Callable[[bytes, bytes | None], None]
 """Called with a key and its new value: the serialized KeyValue, or None if the key was deleted.
 
 An empty key means that any key may have changed, because a snapshot replaced the store.

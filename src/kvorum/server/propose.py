@@ -34,10 +34,10 @@ MAX_PROPOSALS_PER_ROUND: Final = 10_000
 STALLED_APPLY_SECONDS: Final = 1.0
 """A member that has applied no entry for this long no longer lets overdue calls wait for its backlog."""
 
-Done = Callable[[Result], None]
-ProposeWrite = Callable[[int, bytes, Done, object, bytes], None]
+type Done = Callable[[Result], None]
+type ProposeWrite = Callable[[int, bytes, Done, object, bytes], None]
 """A step on the way of a client's write to ``Proposer.propose``, with the same arguments."""
-ProposeAsLeader = Callable[[Sequence[tuple[int, bytes, Done]]], None]
+type ProposeAsLeader = Callable[[Sequence[tuple[int, bytes, Done]]], None]
 """The type of ``Proposer.propose_as_leader``."""
 
 _BATCH_BYTES: Final = 4 * limits.RAFT_MAX_SIZE_PER_MESSAGE

@@ -54,9 +54,9 @@ GATHER_SECONDS: Final = 0.005
 """How long proposals gather at most, while earlier ones of this member are not answered. Each batch costs all
 members a wake-up, messages and a sync. A single client never waits, and others mostly would for that sync."""
 
-Written = Callable[[BaseException | None, float], None]
+type Written = Callable[[BaseException | None, float], None]
 """Called with the error, or None, and the duration in seconds."""
-Observer = Callable[[Sequence[Message]], None]
+type Observer = Callable[[Sequence[Message]], None]
 """Called with messages before they are sent, and with none after the rounds of a turn. It must not raise."""
 
 

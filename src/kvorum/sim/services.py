@@ -36,7 +36,7 @@ from kvorum.server.passwords import PasswordHasher
 from kvorum.sim.parts import InjectedMemoryError
 from kvorum.telemetry.logging import Logger
 
-Answer = Callable[[str, bytes], None]
+type Answer = Callable[[str, bytes], None]
 """Called with an error's text, or with an empty text and the response."""
 
 

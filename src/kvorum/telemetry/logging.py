@@ -53,7 +53,7 @@ LONGEST_TEXT: Final = 16 * 1024
 REPEATED_LINE_BYTES: Final = 256 * 1024
 """What lines with one message may take in a second. Refused logins could write 10 MB (etcd: no bound)."""
 
-Fields = Mapping[str, object]
+type Fields = Mapping[str, object]
 
 
 class Output(Protocol):

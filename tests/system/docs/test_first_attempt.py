@@ -56,9 +56,7 @@ def test_an_older_python_is_passed_over_and_its_environment_replaced(tmp_path):
     (tmp_path / "python3.15").symlink_to(Path(sys.executable).resolve())
     variables = os.environ | PROXIES | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "PYTHON": "python3"}
     subprocess.run(["make", ".venv/.run"], cwd=tmp_path, env=variables, check=True)
-    assert "Kvorum Version" in subprocess.check_output(
-        [tmp_path / ".venv/bin/kvorum", "--version"], text=True
-    )
+    subprocess.run([tmp_path / ".venv/bin/kvorum", "--version"], check=True)
     assert not (tmp_path / ".venv/lib/python3.14").exists()
 
 

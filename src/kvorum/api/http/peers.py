@@ -72,7 +72,7 @@ _NO_HEADER: Final = b"\x0a\x00"
 _FEW_PIECES: Final = 8
 """The keys of a lease in so few pieces, of a megabyte each, are sent at once."""
 
-_Response = HttpResponse | Coroutine[Any, Any, HttpResponse]
+type _Response = HttpResponse | Coroutine[Any, Any, HttpResponse]
 
 
 async def _each(pieces: list[Piece]) -> AsyncIterator[bytes]:

@@ -35,7 +35,7 @@ from kvorum.runtime.tasks import checkpoint, lanes
 GATEWAY_REQUESTS_REMEMBERED: Final = 128
 """Pairs of method and metadata that the JSON gateway has checked. One may have 64 KiB."""
 
-Gate = Callable[[HttpRequest], HttpResponse | None]
+type Gate = Callable[[HttpRequest], HttpResponse | None]
 
 PREFIX: Final = "/v3/"
 OLD_PREFIXES: Final = ("/v3beta/", "/v3alpha/")

@@ -27,7 +27,7 @@ from kvorum.runtime.tasks import checkpoint, lanes
 GATEWAY_SPLIT_BYTES: Final = 2048
 """Bytes of a stream that are searched for objects in one such step, in about a millisecond at most."""
 
-Send = Callable[[bytes], Awaitable[None]]
+type Send = Callable[[bytes], Awaitable[None]]
 """Takes a serialized request."""
 
 

@@ -22,7 +22,7 @@ from kvorum.net.vital import VITAL_METHODS
 from kvorum.runtime.memory import MemoryBudget, long_bytes
 from kvorum.runtime.tasks import drop_cancellation, lanes, paced
 
-_End = Callable[[EtcdError], None]
+type _End = Callable[[EtcdError], None]
 """Ends a call with an error."""
 
 

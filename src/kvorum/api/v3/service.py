@@ -28,7 +28,7 @@ from kvorum.server.reads.linearizable import LinearizableReads, Read
 from kvorum.server.reads.reader import Reader
 from kvorum.state.apply.applier import Result
 
-Propose = ProposeWrite
+type Propose = ProposeWrite
 
 
 class Methods(Protocol):

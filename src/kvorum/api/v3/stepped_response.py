@@ -11,7 +11,7 @@ from kvorum.server.reads.long_reads import LongReads
 from kvorum.server.reads.spool import NoRoomYetError
 from kvorum.state.apply.range import StoreReplacedError
 
-Pieces = Sequence[Piece]
+type Pieces = Sequence[Piece]
 
 
 @final

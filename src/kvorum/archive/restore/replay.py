@@ -38,7 +38,7 @@ class StepProgress(Protocol):
         """Count what was done."""
 
 
-BeginStep = Callable[[str, int, Callable[[int], str]], AbstractContextManager[StepProgress]]
+type BeginStep = Callable[[str, int, Callable[[int], str]], AbstractContextManager[StepProgress]]
 """Takes the name of a step, its total amount, and the function that formats an amount."""
 
 

@@ -10,7 +10,7 @@ from kvorum.client.transport.calls import SingleCall
 from kvorum.client.transport.connection import MemberConnection
 from kvorum.net.http2.client import End
 
-Sent = tuple[MemberConnection, SingleCall]
+type Sent = tuple[MemberConnection, SingleCall]
 
 
 def patience_seconds(timeout_seconds: float | None) -> float:

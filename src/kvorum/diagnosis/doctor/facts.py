@@ -8,7 +8,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import product
 from os import fspath
-from types import MappingProxyType
 from typing import Final, NamedTuple, final
 
 from kvorum.base.findings import FILES_ARE_DELETED
@@ -133,11 +132,11 @@ class Facts(NamedTuple):
     sightings: Sequence[Sighting] = ()
     """The members that answer only over HTTP, because they wait, or because no login is possible."""
     probed: ProbeResults = ProbeResults()
-    silent: Mapping[str, AtAddress] = MappingProxyType({})
+    silent: Mapping[str, AtAddress] = frozendict()
     """What is at the caller's endpoints that do not serve gRPC."""
     without_files: Sequence[str] = ()
     """The endpoints whose ``/health`` reports deleted files. Such members refuse the logins of others."""
-    accepts_token: Mapping[str, bool] = MappingProxyType({})
+    accepts_token: Mapping[str, bool] = frozendict()
     """Whether one new token was valid, by endpoint."""
 
     @property

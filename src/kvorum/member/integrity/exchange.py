@@ -33,7 +33,7 @@ from kvorum.runtime.timers import next_period
 from kvorum.server.maintenance import peer_hashes
 from kvorum.server.maintenance.peer_hashes import PeerRequests
 
-Urls = tuple[str, ...]
+type Urls = tuple[str, ...]
 """The peer URLs of one member."""
 
 _MAX_CALLERS: Final = 32

@@ -17,7 +17,7 @@ from kvorum.member.peer_connections import ClusterServices
 from kvorum.member.start.bootstrap import MemberParts
 from kvorum.server.driver import Driver
 
-BesideLoop = Callable[[Callable[[], None]], Awaitable[None]]
+type BesideLoop = Callable[[Callable[[], None]], Awaitable[None]]
 """Runs a call that may wait for the disk."""
 
 _SAVE_CHECKS: Final = 10

@@ -21,7 +21,7 @@ from kvorum.storage.v2.stats import Stats
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.v2.tables import Records, has_client_nodes
 
-Warn = Callable[[str], None]
+type Warn = Callable[[str], None]
 
 _ALARM_TABLE: Final = b"alarm"
 

@@ -37,7 +37,7 @@ _RESERVED_CHECKS: Final = 15
 _VERIFIED_CHECKS: Final = 15
 """Election timeouts for which the result of a verification of the leader's files counts."""
 
-VerifyFiles = Callable[[], Awaitable[str]]
+type VerifyFiles = Callable[[], Awaitable[str]]
 """Reads all files of the member, and returns why they may not be a good copy, or an empty text."""
 
 

@@ -46,8 +46,8 @@ _GRANT_SHARES: Final = 8
 
 TOO_MANY_WAITING: Final = "grpc: too many requests waiting on this connection"
 
-UnaryHandler = Callable[["UnaryCall", bytes], None]
-StreamHandler = Callable[["StreamCall"], Coroutine[Any, Any, None] | None]
+type UnaryHandler = Callable[[UnaryCall, bytes], None]
+type StreamHandler = Callable[[StreamCall], Coroutine[Any, Any, None] | None]
 """A coroutine function, or a function that calls ``StreamCall.listen``."""
 
 

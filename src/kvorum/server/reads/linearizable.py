@@ -38,7 +38,7 @@ VITAL_READS: Final = 4096
 _READS_AT_ONCE: Final = 8
 """Reads between two checks of the time."""
 
-Read = Callable[[errors.EtcdError | None], None]
+type Read = Callable[[errors.EtcdError | None], None]
 
 
 def _run(work: Callable[[], None]) -> None:

@@ -49,7 +49,7 @@ _OUTRUN: Final = (
 LONE_MEMBER_LOG_ENTRIES: Final = 64
 """Applied entries that the only member of a cluster keeps in memory. No follower will ask for them."""
 
-InBackground = Callable[[Callable[[], None], Callable[[], None]], None]
+type InBackground = Callable[[Callable[[], None], Callable[[], None]], None]
 """Runs the first function in a thread, then the second one on the loop; an error in the first is fatal."""
 
 

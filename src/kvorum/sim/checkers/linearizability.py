@@ -39,7 +39,7 @@ from kvorum.sim.trace import ViolationError
 MOST_CONFIGURATIONS: Final = 3000
 """With more configurations than this at one response, a key is left undecided."""
 
-Value = bytes | None
+type Value = bytes | None
 """A register's value. None means deleted or never written."""
 
 

@@ -70,7 +70,7 @@ class Outcome:
 UNKNOWN: Final = Outcome(decided=False)
 REFUSED: Final = Outcome(decided=True, refused=True)
 
-Answered = Callable[[Outcome], None]
+type Answered = Callable[[Outcome], None]
 
 
 @final

@@ -22,7 +22,7 @@ RESPONSE_SECONDS: Final = 5.0
 REPEATED_SNAPSHOTS: Final = 0.15
 """The share of snapshots that arrive twice."""
 
-ReceiveSnapshot = Callable[[int, bytes, Sequence[bytes], Callable[[bool], None]], None]
+type ReceiveSnapshot = Callable[[int, bytes, Sequence[bytes], Callable[[bool], None]], None]
 """Passes a member a message and the parts of its database.
 
 The last argument is called with whether the member accepted them.

@@ -18,7 +18,7 @@ from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.snapshot import compact_copy, export_bbolt, export_records, import_bbolt, import_records
 
-Programs = Mapping[str, Callable[[Sequence[str]], int]]
+type Programs = Mapping[str, Callable[[Sequence[str]], int]]
 """The main function of each module."""
 
 

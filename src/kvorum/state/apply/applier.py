@@ -141,9 +141,9 @@ ERR_NOT_APPLIED: Final = errors.known_error(
 """The result of a request that no member of this version writes. In etcd, all members panic."""
 
 
-Answer = tuple[int, bytes]
+type Answer = tuple[int, bytes]
 """The header's revision, and the response without its header."""
-LongAnswer = Steps[tuple[int, list[Piece]]]
+type LongAnswer = Steps[tuple[int, list[Piece]]]
 """Steps that return an ``Answer`` with the response in pieces."""
 
 

@@ -103,7 +103,7 @@ def _collect(kvs: list[bytes], found: list[bytes]) -> int:
     return sum(map(len, found))
 
 
-Selected = tuple[int, list[bytes], int, bool]
+type Selected = tuple[int, list[bytes], int, bool]
 """Store revision, serialized key-values, count, more."""
 
 

@@ -24,7 +24,7 @@ _LEAST_SLICE_BYTES: Final = 32
 _SORTED: Final = -1
 _slice_of: Final = itemgetter(slice(REVISION_BYTES, None))
 
-_Group = tuple[bytearray, int]
+type _Group = tuple[bytearray, int]
 """Packed revisions, and the length of what their values are known to have in common, or else _SORTED."""
 
 

@@ -15,7 +15,7 @@ from kvorum.base.keyset import Covered, KeySet
 OPEN_END: Final = b"\0"
 """The ``range_end`` that means "no end", in requests and in permissions."""
 
-Range = tuple[bytes, bytes]
+type Range = tuple[bytes, bytes]
 """Key and range end of a permission. An empty end: only the key. ``OPEN_END``: all keys from it on."""
 
 _MOST_MARKS: Final = 16

@@ -27,11 +27,11 @@ from kvorum.state.watch.watcher import Watcher, WatcherGroup
 from kvorum.storage.mvcc.scan import CompactedError
 from kvorum.storage.mvcc.sorting import Sorter
 
-Change = tuple[int, bytes, bytes]
+type Change = tuple[int, bytes, bytes]
 """The revision, the key, and the KeyValue as an event carries it."""
-Steps = Iterator[int]
+type Steps = Iterator[int]
 """Each step returns how much work it was, in watchers moved or events created."""
-Section = tuple[int, int]
+type Section = tuple[int, int]
 """A section of the changes in the order of their keys: the first, and the one after the last."""
 
 _key_of: Final = itemgetter(1)

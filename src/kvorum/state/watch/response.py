@@ -53,7 +53,7 @@ class LongResponse:
         return b"".join([self.head, *self.events])
 
 
-Response = bytes | LongResponse
+type Response = bytes | LongResponse
 
 
 def _response(head: bytes, events: list[bytes], events_bytes: int) -> Response:

@@ -35,7 +35,7 @@ DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 _PREFIX_BYTES: Final = 5
 """Size of gRPC's length prefix before each message."""
 
-RESERVE: Final = object()
+RESERVE: Final = sentinel("RESERVE")
 """The client of all streams that use the reserve for the clients of gRPC proxies."""
 
 _WATCHER_BYTES: Final = limits.WATCHER_BYTES

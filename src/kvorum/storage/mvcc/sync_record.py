@@ -37,7 +37,7 @@ _META_BYTES: Final = 192
 _RECORD: Final = struct.Struct(f"<8sI{_META_BYTES}s{_META_BYTES}s")
 _BYTES: Final = _RECORD.size + 4
 
-Sync = Callable[[int], None]
+type Sync = Callable[[int], None]
 """Makes an open file durable. Raises OSError."""
 
 

@@ -69,7 +69,7 @@ class SnapshotPosition:
     conf_state: ConfState
 
 
-Get = Callable[[bytes], bytes | None]
+type Get = Callable[[bytes], bytes | None]
 """Returns a record of ``meta``."""
 
 

@@ -23,7 +23,7 @@ from kvorum.tools.cli.late_imports import delay
 from kvorum.tools.cli.terminal import coloured, harmless_text
 lazy from kvorum.tools.cli.help import help_of
 
-Options = Callable[[], list[Flag]]
+type Options = Callable[[], list[Flag]]
 
 
 class Command(NamedTuple):

@@ -31,9 +31,9 @@ class Health(NamedTuple):
     error: str = ""
 
 
-Rows = Sequence[Sequence[str]]
-Statuses = Sequence[tuple[str, pb.StatusResponse]]
-Hashes = Sequence[tuple[str, pb.HashKVResponse]]
+type Rows = Sequence[Sequence[str]]
+type Statuses = Sequence[tuple[str, pb.StatusResponse]]
+type Hashes = Sequence[tuple[str, pb.HashKVResponse]]
 
 
 class Printer:

@@ -155,7 +155,7 @@ def warn(text: str) -> None:
     print(f"warning: {text}", file=sys.stderr)
 
 
-MakeDatabase = Callable[[Path], str]
+type MakeDatabase = Callable[[Path], str]
 """Creates a database at a path, in place of a backup. Returns a text that identifies its
 contents. The text is added to the cluster's token, so that members with other contents refuse each other."""
 

@@ -57,8 +57,8 @@ lazy from kvorum.tools.utl.status import read_status
 lazy from kvorum.tools.utl.stopped_member import check_log_alone, stopped_member
 lazy from kvorum.tools.utl.verify import verify_data_dir
 
-Words = Sequence[str]
-Params = Mapping[str, Any]
+type Words = Sequence[str]
+type Params = Mapping[str, Any]
 
 _TROUBLE: Final = (
     AddressSpaceError,

@@ -26,7 +26,7 @@ VACANT: Final = 1
 FOLLOWING: Final = 2
 
 
-LeaderValue = tuple[int, bytes]
+type LeaderValue = tuple[int, bytes]
 """The revision for the response's header, and the leader's serialized KeyValue."""
 
 

@@ -62,7 +62,7 @@ request, as an argument, in the transaction, and serialized."""
 _REFUSAL_SECONDS: Final = 0.1
 """The delay of the result if the member refuses its own deletion. The caller may then try again at once."""
 
-CreatedKey = tuple[bytes, int]
+type CreatedKey = tuple[bytes, int]
 """A key, and its create revision."""
 
 

@@ -18,9 +18,9 @@ from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_E
 from kvorum.tools.ctl.as_etcdctl import Idiom, allows
 from kvorum.tools.ctl.session import Session
 
-Words = Sequence[bytes]
-Params = Mapping[str, Any]
-ReadValue = Callable[[], bytes]
+type Words = Sequence[bytes]
+type Params = Mapping[str, Any]
+type ReadValue = Callable[[], bytes]
 
 _ORDERS: Final = {
     "": pb.RangeRequest.NONE,

@@ -20,7 +20,7 @@ from kvorum.tools.ctl.commands import keys
 from kvorum.tools.ctl.line_words import QUOTING, split_words
 from kvorum.tools.ctl.session import Session
 
-ReadLine = Callable[[], bytes]
+type ReadLine = Callable[[], bytes]
 
 _COMPARES, _SUCCESS, _FAILURE = range(3)
 _BLOCKS: Final = ("conditions", "success requests", "failure requests")

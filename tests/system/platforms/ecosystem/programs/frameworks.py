@@ -167,13 +167,14 @@ _IN_UWSGI = _servers(
 }
 
 
-def _program(name, packages, checks, needs=()):
-    return Program(name, needs, installer(*packages), partial(_run, checks), packages[0].partition("==")[2])
+def _program(name, packages, checks):
+    return Program(name, (), installer(*packages), partial(_run, checks), packages[0].partition("==")[2])
 
 
 PROGRAMS = [
     _program("Django in gunicorn", ["gunicorn==27.0.1", _DJANGO, _GEVENT], _servers(_GUNICORN)),
-    _program("Django in uWSGI", ["uwsgi==2.0.31", _DJANGO, _GEVENT], _IN_UWSGI, ["cc"]),
+    # This is uWSGI as an extension module. The plain program needs a libpython, which our Python may lack.
+    _program("Django in uWSGI", ["pyuwsgi==2.0.31", _DJANGO, _GEVENT], _IN_UWSGI),
     _program("Celery", ["celery==5.7.0", "numpy==2.6.0"], {"soft time limits": _celery, "spawn": _spawn}),
     _program("Jupyter's ipykernel", ["ipykernel==7.4.0", "numpy==2.6.0"], {"interrupts": _jupyter}),
 ]

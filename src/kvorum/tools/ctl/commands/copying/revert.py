@@ -49,7 +49,7 @@ _HEADINGS: Final = {
     TOO_LARGE: "Skipped {} too large for a transaction (get --rev and put can copy such keys):",
 }
 
-Say = Callable[[str], None]
+type Say = Callable[[str], None]
 
 
 def revert_options() -> list[Flag]:
