@@ -38,14 +38,15 @@ def module(file: FileDescriptorProto) -> str:
     for kind in file.message_type:
         drop_json_names(kind)
     imported = sorted(Path(name).stem for name in file.dependency)
+    arguments = ["globals()", repr(file.SerializeToString()), *(f"_{name}" for name in imported)]
     return "\n".join(
         [
             f'"""The messages of ``{Path(file.name).name}``. ``make proto`` writes this module."""',
             "",
-            *(f"import kvorum.proto.{name}_pb2" for name in imported),
+            *(f"from kvorum.proto.{name}_pb2 import DESCRIPTOR as _{name}" for name in imported),
             "from kvorum.proto.pool import define",
             "",
-            f"DESCRIPTOR = define(globals(), {file.SerializeToString()!r})",
+            f"DESCRIPTOR = define({', '.join(arguments)})",
             "",
         ]
     )

@@ -17,8 +17,12 @@ from google.protobuf.message_factory import GetMessageClass
 POOL: Final = DescriptorPool()
 
 
-def define(module: dict[str, Any], serialized: bytes) -> FileDescriptor:
-    """Add a file to the pool, and its enums and messages to the names of a module. Return the file."""
+def define(module: dict[str, Any], serialized: bytes, *_imported: FileDescriptor) -> FileDescriptor:
+    """Add a file to the pool, and its enums and messages to the names of a module. Return the file.
+
+    The pool must already have the files that this one imports. Passing them loads their modules, even in a
+    program that makes all imports lazy.
+    """
     file: FileDescriptor = POOL.AddSerializedFile(serialized)
     for enum in file.enum_types_by_name.values():
         module[enum.name] = EnumTypeWrapper(enum)
