@@ -109,7 +109,8 @@ def test_a_rule_for_compiled_modules_finds_its_construct(rule: str, wrong: str, 
 
 
 def test_each_rule_for_compiled_modules_has_a_sample_and_is_documented() -> None:
-    names = {rule.__name__ for rule in (*compiled.FUNCTION_RULES, *compiled.CLASS_RULES, compiled.recursion)}
+    every = (*compiled.FUNCTION_RULES, *compiled.CLASS_RULES, compiled.recursion, compiled.lazy_import)
+    names = {rule.__name__ for rule in every}
     assert names == {rule for rule, _, _ in compiled_samples.SAMPLES}
     page = text_of(ROOT / "docs/design/compiled-modules.md")
     none_of(name for name in names if f"`{name}`" not in page)

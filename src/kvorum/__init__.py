@@ -23,9 +23,11 @@ members report it.
 """
 
 _COMMANDS = ("kvorum", "kvorumctl", "kvorumutl", "etcd", "etcdctl", "etcdutl")
-if os.getpid() == 1 and sys.argv and os.path.basename(sys.argv[0]) in _COMMANDS:
-    # In a container, a command needs its handler before the slow imports. Other programs keep their signals.
-    importlib.import_module("kvorum.runtime.system.process_end").end_at_sigterm()
+if sys.argv and os.path.basename(sys.argv[0]) in _COMMANDS:  # other programs keep their settings and signals
+    # PYTHON_LAZY_IMPORTS is ignored, because a late import can stall a member, or fail while a lock is held.
+    sys.set_lazy_imports("normal")
+    if os.getpid() == 1:  # in a container, a command needs its handler before the slow imports
+        importlib.import_module("kvorum.runtime.system.process_end").end_at_sigterm()
 
 TYPE_CHECKING = False  # importing ``typing`` would delay every command
 if not TYPE_CHECKING:

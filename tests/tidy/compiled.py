@@ -189,6 +189,13 @@ def acyclic_mark(cls: ast.ClassDef) -> Iterator[ast.AST]:
     return (mark for mark in cls.decorator_list if "acyclic" in ast.unparse(mark))
 
 
+def lazy_import(module: ast.Module) -> Iterator[ast.AST]:
+    """The compiler would import it at once. Import it in the function, or under ``TYPE_CHECKING``."""
+    for node in within(module.body):
+        if getattr(node, "is_lazy", False) or getattr(node, "id", "") == "__lazy_modules__":
+            yield node
+
+
 FUNCTION_RULES = (
     waits_in_handler, exit_may_wait, exception_name_is_reused, async_generator, attribute_is_deleted,
     loop_source_is_assigned, operand_is_assigned, next_without_default, lazy_generator_expression,
@@ -199,6 +206,7 @@ CLASS_RULES = (length_without_truth, system_error_without_mark, acyclic_mark)
 
 def offences(module: ast.Module) -> Iterator[tuple[Callable, str, int]]:
     """Yield the rule, the name of the function or class, and the line of each offence."""
+    yield from ((lazy_import, "", node.lineno) for node in lazy_import(module))
     for scope in ast.walk(module):
         if isinstance(scope, ast.Module | ast.ClassDef):
             yield from ((recursion, function.name, function.lineno) for function in recursion(scope))

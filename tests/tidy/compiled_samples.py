@@ -4,6 +4,9 @@ _TRY = "async def f():\n try: await a()\n "
 _GENERATOR = "def f():\n try: yield\n "
 
 SAMPLES = [
+    ("lazy_import", "lazy import a", "def f(): import a"),
+    ("lazy_import", "if c:\n lazy from a import B", "if TYPE_CHECKING:\n from a import B"),
+    ("lazy_import", "__lazy_modules__ = ['a']\nimport a", "import a"),
     ("waits_in_handler", _TRY + "except E: await b()", _TRY + "except E: b()\n else: await b()"),
     ("waits_in_handler", _TRY + "finally: await b()", _TRY + "finally: b()"),
     ("waits_in_handler", _TRY + "finally:\n  async with response: pass", _TRY + "finally:\n  with a: pass"),

@@ -21,7 +21,7 @@ _IDENTITY_FILE_BYTES: Final = 1024 * 1024
 
 def _pyrage() -> ModuleType:
     try:
-        import pyrage
+        import pyrage  # noqa: PLC0415
     except ImportError:
         raise ArchiveError("encryption needs the extra age: pip install '.[age]' in a clone") from None
     module: ModuleType = pyrage

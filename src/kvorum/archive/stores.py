@@ -206,7 +206,7 @@ class ObjectStore:
 
     def __init__(self, bucket: str, prefix: str, stall_seconds: float = limits.ARCHIVE_STALL_SECONDS) -> None:
         try:
-            from obstore.store import S3Store
+            from obstore.store import S3Store  # noqa: PLC0415
         except ImportError:
             raise ArchiveError("s3:// needs the extra s3: pip install '.[s3]' in a clone") from None
         self.url = f"s3://{bucket}/{prefix}".rstrip("/")

@@ -1,5 +1,7 @@
 """The public names of this package."""
 
+import sys
+
 from kvorum.client.admin import (
     Alarm,
     AsyncLeases,
@@ -93,4 +95,5 @@ __all__ = [
     "from_key", "lease_of", "missing", "mod_revision", "prefix", "span", "value", "version",
 ]  # fmt: skip
 
-show_incomplete(*map(globals().get, __all__))
+# Unlike ``globals()``, ``getattr`` resolves an import that the program has made lazy.
+show_incomplete(*(getattr(sys.modules[__name__], name) for name in __all__))

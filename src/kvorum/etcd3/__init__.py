@@ -18,6 +18,8 @@ The modules with names from python-etcd3 are public. These are not:
 """
 
 import sys
+from importlib import import_module
+lazy from pkgutil import walk_packages
 
 from kvorum.etcd3 import etcdrpc, events, exceptions, leases, locks, members, transactions, utils, watch
 from kvorum.etcd3.client import Endpoint, Etcd3Client, MultiEndpointEtcd3Client, Transactions, client
@@ -35,6 +37,9 @@ __all__ = [
     "leases", "locks", "members", "transactions", "utils", "watch",
 ]  # fmt: skip
 
+# If the program makes all imports lazy, a later import of the module ``client`` would replace the function.
+client = client
+
 
 def install_as_etcd3() -> None:
     """Make ``import etcd3`` return this package in this process, for libraries that cannot be changed.
@@ -47,6 +52,5 @@ def install_as_etcd3() -> None:
     """
     if sys.modules.get("etcd3") not in (None, sys.modules[__name__]):
         raise RuntimeError("another etcd3 is imported already; call install_as_etcd3() before other imports")
-    for name, module in sys.modules.copy().items():
-        if f"{name}.".startswith(f"{__name__}."):
-            sys.modules[name.removeprefix("kvorum.")] = module
+    for name in (__name__, *(module.name for module in walk_packages(__path__, f"{__name__}."))):
+        sys.modules[name.removeprefix("kvorum.")] = import_module(name)

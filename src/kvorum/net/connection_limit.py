@@ -132,7 +132,7 @@ def _victims(quiet: _Quiet, total: int, now: float, *, is_urgent: bool) -> list[
 
 def raise_descriptor_limit() -> None:
     """Raise the soft limit of open files to the hard limit, as Go's runtime does at start."""
-    import resource  # Windows lacks it
+    import resource  # noqa: PLC0415 - Windows lacks it
 
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
@@ -144,7 +144,7 @@ def raise_descriptor_limit() -> None:
 
 def connections_allowed() -> int:
     """Return how many connections the process may hold: its file descriptors less the reserve."""
-    import resource
+    import resource  # noqa: PLC0415 - Windows lacks it
 
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:

@@ -27,7 +27,7 @@ def serve(serving: Callable[[], Coroutine[Any, Any, int]], log: Logger) -> NoRet
     kept_files.keep(log.warn)
     factory: Callable[[], asyncio.AbstractEventLoop] | None = None
     try:
-        import uvloop
+        import uvloop  # noqa: PLC0415
 
         factory = uvloop.new_event_loop
     except ImportError:  # not available on this platform: use asyncio's own, slower loop

@@ -1,17 +1,24 @@
-"""Fixtures for tests that need etcd. pytest loads this module in every run, so it imports nothing large."""
+"""Fixtures for tests that need etcd. pytest loads this module in every run, so it imports nothing large.
+
+pytest reads every name of a plugin and the signature of each fixture, which would resolve ``lazy from``
+imports. So the module uses full names, and its annotations remain text until a program asks for their types.
+"""
+
+from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from importlib.machinery import ModuleSpec, PathFinder
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pytest
 
-if TYPE_CHECKING:
-    from kvorum.client import AsyncClient, Client
-    from kvorum.embed import Cluster, Member
-    from kvorum.embed.flags import FlagValue
-    from kvorum.testing.shared import Shared
+lazy import kvorum.client
+lazy import kvorum.embed.flags
+lazy import kvorum.member.process.fork_client
+lazy import kvorum.testing.anyio_fixtures
+lazy import kvorum.testing.asyncio_fixtures
+lazy import kvorum.testing.shared
 
 _USED: Final = "kvorum/used"
 """The entry in pytest's cache."""
@@ -47,7 +54,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Begin to load the server if the last run has used it, so that it is ready before the first test."""
     if _runs_tests(config) and _was_used(config):
-        _load_server()
+        kvorum.member.process.fork_client.starter()
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
@@ -57,7 +64,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
         return
     is_used = any(not _SHARED.isdisjoint(getattr(item, "fixturenames", ())) for item in session.items)
     if is_used:
-        _load_server()
+        kvorum.member.process.fork_client.starter()
     if is_used != _was_used(config) and hasattr(config, "cache"):
         config.cache.set(_USED, is_used)
 
@@ -72,52 +79,48 @@ def _was_used(config: pytest.Config) -> bool:
     return hasattr(config, "cache") and bool(config.cache.get(_USED, default=False))
 
 
-def _load_server() -> None:
-    from kvorum.member.process.fork_client import starter
-
-    starter()
-
-
 @pytest.fixture(scope="session")
-def etcd_flags() -> Mapping[str, FlagValue]:
+def etcd_flags() -> Mapping[str, kvorum.embed.flags.FlagValue]:
     """Return flags for ``etcd`` and ``etcd_cluster``. Override this fixture to set some."""
     return {}
 
 
 @pytest.fixture(scope="session")
-def kvorum_shared_member() -> Iterator[Shared[Member]]:
+def kvorum_shared_member() -> Iterator[kvorum.testing.shared.Shared[kvorum.embed.Member]]:
     """Return the member behind ``etcd``."""
-    from kvorum.embed import Member
-    from kvorum.testing.shared import Shared
-
-    with Shared(Member) as shared:
+    with kvorum.testing.shared.Shared(kvorum.embed.Member) as shared:
         yield shared
 
 
 @pytest.fixture(scope="session")
-def kvorum_shared_cluster() -> Iterator[Shared[Cluster]]:
+def kvorum_shared_cluster() -> Iterator[kvorum.testing.shared.Shared[kvorum.embed.Cluster]]:
     """Return the cluster behind ``etcd_cluster``."""
-    from kvorum.embed import Cluster
-    from kvorum.testing.shared import Shared
-
-    with Shared(lambda flags: Cluster(3, flags)) as shared:
+    with kvorum.testing.shared.Shared(lambda flags: kvorum.embed.Cluster(3, flags)) as shared:
         yield shared
 
 
 @pytest.fixture
-def etcd(kvorum_shared_member: Shared[Member], etcd_flags: Mapping[str, FlagValue]) -> Member:
+def etcd(
+    kvorum_shared_member: kvorum.testing.shared.Shared[kvorum.embed.Member],
+    etcd_flags: Mapping[str, kvorum.embed.flags.FlagValue],
+) -> kvorum.embed.Member:
     """Return an etcd member without data. The tests of a session share it, one after the other."""
     return kvorum_shared_member.fresh(etcd_flags)
 
 
 @pytest.fixture
-def etcd_cluster(kvorum_shared_cluster: Shared[Cluster], etcd_flags: Mapping[str, FlagValue]) -> Cluster:
+def etcd_cluster(
+    kvorum_shared_cluster: kvorum.testing.shared.Shared[kvorum.embed.Cluster],
+    etcd_flags: Mapping[str, kvorum.embed.flags.FlagValue],
+) -> kvorum.embed.Cluster:
     """Return an etcd cluster of three members without data and faults, shared in the same way."""
     return kvorum_shared_cluster.fresh(etcd_flags)
 
 
 @pytest.fixture
-def etcd_client(etcd: Member, kvorum_shared_member: Shared[Member]) -> Iterator[Client]:
+def etcd_client(
+    etcd: kvorum.embed.Member, kvorum_shared_member: kvorum.testing.shared.Shared[kvorum.embed.Member]
+) -> Iterator[kvorum.client.Client]:
     """Return a client of ``etcd``. The tests share it as well, unless ``etcd`` is overridden."""
     if kvorum_shared_member.serves(etcd):
         yield kvorum_shared_member.client
@@ -127,16 +130,16 @@ def etcd_client(etcd: Member, kvorum_shared_member: Shared[Member]) -> Iterator[
 
 
 @pytest.fixture
-def async_etcd_client(request: pytest.FixtureRequest, etcd: Member) -> AsyncClient:
+def async_etcd_client(request: pytest.FixtureRequest, etcd: kvorum.embed.Member) -> kvorum.client.AsyncClient:
     """Return a client of ``etcd`` for asyncio. It works in tests of pytest-asyncio and of anyio.
 
     The client is closed in the event loop of the test. In other tests, the test closes the client.
     """
     if "anyio_backend" in request.fixturenames:
-        from kvorum.testing.anyio_fixtures import fixture_for
+        fixture_for = kvorum.testing.anyio_fixtures.fixture_for
     elif request.config.pluginmanager.has_plugin("asyncio"):
-        from kvorum.testing.asyncio_fixtures import fixture_for
+        fixture_for = kvorum.testing.asyncio_fixtures.fixture_for
     else:
         return etcd.async_client()
-    client: AsyncClient = request.getfixturevalue(fixture_for(request))
+    client: kvorum.client.AsyncClient = request.getfixturevalue(fixture_for(request))
     return client

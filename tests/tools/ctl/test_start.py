@@ -19,7 +19,7 @@ import sys
 before = set(sys.modules)
 from kvorum.tools.ctl.main import main
 assert main() == 0
-print(*(name for name in set(sys.modules) - before if type(sys.modules[name]).__name__ != "_LateModule"))
+print(*set(sys.modules) - before)
 """
 PYTHON_PARSER = "google.protobuf.internal.python_message"
 UNUSED = {
@@ -30,7 +30,7 @@ UNUSED = {
 
 
 def imported(*words: str, **environment: str) -> set[str]:
-    """Return the modules that a command imports, without those that it only delays."""
+    """Return the modules that a command imports."""
     done = subprocess.run(
         [sys.executable, "-c", RUN, *words],
         env=clean_environment() | environment,
@@ -74,9 +74,9 @@ def test_a_call_needs_only_messages_and_connections(start_member: StartMember) -
         assert packages(modules) == {"google", "hpack", "kvorum"}, words
         assert not modules & UNUSED, words
 
-    # A delayed module is imported when it is used, and before a command holds anything.
+    # A module is imported when it is used, but a command that holds anything imports at its start.
     assert PYTHON_PARSER in imported(endpoint, "get", "a", PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION="python")
-    assert {PYTHON_PARSER, "calendar", "tempfile"} <= imported(endpoint, "lock", "name", "true")
+    assert {PYTHON_PARSER, "calendar"} <= imported(endpoint, "lock", "name", "true")
 
 
 def test_a_client_with_tls_needs_nothing_of_a_listener() -> None:

@@ -293,7 +293,7 @@ class JsonGateway:
         """Serve a method over WebSocket. Refuse all other requests that are not a POST."""
         if request.method != "GET" or request.header("upgrade") is None:
             return error_response(errors.UNIMPLEMENTED, "Method Not Allowed")
-        from kvorum.net.http1.websocket import WebSocket, handshake_refusal, wants_websocket
+        from kvorum.net.http1.websocket import WebSocket, handshake_refusal, wants_websocket  # noqa: PLC0415
 
         if not wants_websocket(request):
             return error_response(errors.UNIMPLEMENTED, "Method Not Allowed")

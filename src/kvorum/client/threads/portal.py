@@ -434,7 +434,7 @@ def _new_loop(*, brief: bool) -> asyncio.AbstractEventLoop:
     if brief or is_late or socket.socket.__module__.startswith(("gevent", "eventlet")):
         return asyncio.new_event_loop()
     try:
-        import uvloop
+        import uvloop  # noqa: PLC0415
     except ImportError, RuntimeError:  # the main thread may end meanwhile
         return asyncio.new_event_loop()
     return uvloop.new_event_loop()

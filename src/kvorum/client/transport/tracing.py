@@ -20,7 +20,7 @@ class CallTracing:
     """Creates a span for each call, and tells the member the trace that the call belongs to."""
 
     def __init__(self, tracer: Tracer) -> None:
-        from opentelemetry import propagate, trace  # a program that has a tracer has them
+        from opentelemetry import propagate, trace  # noqa: PLC0415 - a program with a tracer has them
 
         self._tracer: Final = tracer
         self._kind: Final = trace.SpanKind.CLIENT

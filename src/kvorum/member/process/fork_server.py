@@ -145,6 +145,7 @@ def serve(descriptor: int, directory: str) -> bool:
     ``directory`` is removed when this process and all members have ended.
     """
     signal.pthread_sigmask(signal.SIG_SETMASK, ())  # the program may have blocked signals
+    sys.set_lazy_imports("normal")  # with the program's PYTHON_LAZY_IMPORTS, each fork would import again
     remove_at_end(directory)
     clock_steps.install()
     server = ForkServer(socket.socket(fileno=descriptor))

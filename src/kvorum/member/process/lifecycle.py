@@ -65,7 +65,7 @@ def run(config: Config, log: Logger, ready: Callable[[Config], None] | None = No
         FullClusterError: the discovered cluster is full, and ``--discovery-fallback`` asks for a proxy.
     """
     try:
-        import uvloop
+        import uvloop  # noqa: PLC0415
 
         factory: Callable[[], asyncio.AbstractEventLoop] | None = uvloop.new_event_loop
     except ImportError:  # uvloop doesn't exist for this platform; asyncio's own loop works, but is slower

@@ -125,7 +125,7 @@ def media_type(header: str) -> str:
         FormError: the type is malformed. ``email`` would take it for ``text/plain``, and a request whose form
             is ignored for that reason would store an empty value.
     """
-    from email.message import Message  # imported late, because most clients send exactly FORM_TYPE
+    from email.message import Message  # noqa: PLC0415 - most clients send exactly FORM_TYPE
 
     if not _MEDIA_TYPE.match(header):
         raise FormError("mime: invalid media type")

@@ -158,7 +158,7 @@ def redirect(method: str, path: str, query: str) -> HttpResponse:
     location = quote(path, safe="/$&+,:;=@!~*'()", errors="surrogateescape") + query
     if method not in ("GET", "HEAD"):
         return HttpResponse(307, b"", (("Location", location),))
-    from html import escape  # imported late, because redirects are rare
+    from html import escape  # noqa: PLC0415 - redirects are rare
 
     body = f'<a href="{escape(location)}">Temporary Redirect</a>.\n\n'.encode()
     return HttpResponse(307, body, (("Content-Type", "text/html; charset=utf-8"), ("Location", location)))

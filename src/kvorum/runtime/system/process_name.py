@@ -25,7 +25,7 @@ def show_command_line(arguments: Sequence[str]) -> None:
         if is_script or hides_secrets:
             _overwrite(b"\0".join(map(os.fsencode, [sys.argv[0], *arguments])))
     elif sys.platform != "win32" and hides_secrets:
-        from setproctitle import setproctitle  # imported late, because most command lines have no secret
+        from setproctitle import setproctitle  # noqa: PLC0415 - Windows lacks it
 
         setproctitle(" ".join([sys.argv[0], *arguments]))
 

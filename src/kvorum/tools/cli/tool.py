@@ -5,7 +5,7 @@ import errno
 import os
 import signal
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain
@@ -19,7 +19,6 @@ from kvorum.telemetry.redaction import HIDDEN, without_credentials, without_secr
 from kvorum.tools.cli.arguments import CommandNode, ParsedCommand, find_command, parse, values_of
 from kvorum.tools.cli.completion import COMPLETE, candidates
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
-from kvorum.tools.cli.late_imports import delay
 from kvorum.tools.cli.terminal import coloured, harmless_text
 lazy from kvorum.tools.cli.help import help_of
 
@@ -65,8 +64,11 @@ class Tool(NamedTuple):
     """Shell commands for the help, by the name of the command."""
     details: Mapping[str, str] = {}
     """Longer explanations for the help, by the name of the command."""
-    late_modules: Sequence[str] = ()
-    """Modules that libraries import, but that most commands do not use."""
+    brief_commands: Container[str] = ()
+    """Commands and groups that end after a few calls. All their imports are lazy, even those of libraries.
+
+    Other commands import at their start, so that no import can fail or wait while a lock or a lease is held.
+    """
 
     def main(self, argv: Sequence[str] | None = None) -> int:
         """Run a command. Returns the exit code.
@@ -79,10 +81,9 @@ class Tool(NamedTuple):
             signal.signal(signal.SIGTERM, _terminate)
             garbage.own_process()
             garbage.collect_seldom()
-            delay(*self.late_modules)
             atexit.register(garbage.freeze, None)  # the last collections take a sixth of a short command
         try:
-            code = self._run(list(sys.argv[1:] if argv is None else argv))
+            code = self._run(list(sys.argv[1:] if argv is None else argv), owns_process=argv is None)
             sys.stdout.flush()
         except CtlError as error:
             if error.message:
@@ -103,7 +104,7 @@ class Tool(NamedTuple):
             return 130
         return code
 
-    def _run(self, arguments: list[str]) -> int:
+    def _run(self, arguments: list[str], *, owns_process: bool = False) -> int:
         program = program_name(self.names)
         if arguments[:1] == [COMPLETE]:
             sys.stdout.writelines(f"{line}\n" for line in candidates(arguments[1:], self.root))
@@ -111,6 +112,12 @@ class Tool(NamedTuple):
         if arguments[:1] == ["help"]:
             arguments = [*arguments[1:], "--help"]
         node, path, rest = find_command(arguments, self.root, program)
+        if (
+            owns_process
+            and path
+            and (path[0] in self.brief_commands or " ".join(path) in self.brief_commands)
+        ):
+            sys.set_lazy_imports("all")
         line = parse(rest, node, path)
         if not path and not line.help and values_of(line.flags, node.options)["version"]:
             return self._run(["version"])

@@ -26,7 +26,6 @@ from kvorum.net import forward_proxy
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.regular_files import check_readable
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, CtlError
-from kvorum.tools.cli.late_imports import catch_up
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.settings import Settings
 lazy from kvorum.client.asynchronous import AsyncClient
@@ -152,7 +151,6 @@ class Client:
 
     def before_login(self) -> AsyncClient:
         """Return the same client, which logs in with its first call."""
-        catch_up()
         return AsyncClient._of(self._session, self._seconds)
 
     def locate(self) -> list[LocatedMember]:
@@ -207,7 +205,6 @@ class Client:
             CallError: No endpoint was reachable in time.
         """
         self._check_size(request)
-        catch_up()
         call = _run(self._portal, self._open(method, require_leader=require_leader))
         stream = ResponseStream(self._portal, self._session, call, response)
         stream.send(request, last=not several, timeout_seconds=timeout_seconds)

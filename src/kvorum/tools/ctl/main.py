@@ -17,12 +17,9 @@ lazy from kvorum.telemetry.log_outputs import FdOutput
 lazy from kvorum.telemetry.logging import Logger
 lazy from kvorum.tools.ctl.commands import offline
 
-_LATE_MODULES: Final = (
-    "google.protobuf.internal.python_message",  # unused beside the compiled parser
-    "calendar",  # for protobuf's timestamps
-    "inspect", "linecache", "textwrap",  # with these, asyncio describes errors
-    "locale",  # for the output of child processes
-    "tempfile",  # for certificates that OpenSSL cannot read as they are
+_BRIEF_COMMANDS: Final = (
+    "get", "put", "del", "txn", "compaction", "move-leader", "alarm", "auth", "endpoint", "member", "role",
+    "user", "lease grant", "lease list", "lease revoke", "lease timetolive",
 )  # fmt: skip
 _NAMES_OF_STDIN: Final = ("/dev/stdin", "/dev/fd/0", "/proc/self/fd/0")
 
@@ -79,7 +76,7 @@ TOOL: Final = Tool(
     prepare=_prepare,
     examples=EXAMPLES,
     details=DETAILS,
-    late_modules=_LATE_MODULES,
+    brief_commands=_BRIEF_COMMANDS,
 )
 main: Final = TOOL.main
 

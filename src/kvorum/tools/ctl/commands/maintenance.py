@@ -111,7 +111,7 @@ def _remove_abandoned(folder: Path) -> None:
 def _lock(file: BinaryIO) -> None:
     """Lock a file until it is closed, or raise OSError. Windows deletes no open file anyway."""
     if sys.platform != "win32":
-        import fcntl
+        import fcntl  # noqa: PLC0415 - Windows lacks it
 
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
