@@ -33,7 +33,7 @@ FLAGS = [
 GCC_FLAGS = ["-freorder-blocks-algorithm=stc", "-freorder-blocks-and-partition", "-freorder-functions"]
 """Move the handling of errors, which is half of the code, away from what the processor has to cache."""
 CORRECTIONS = {
-    # Python 3.12 deprecates ``throw`` with three arguments. If warnings are errors, the warning would replace
+    # Python deprecates ``throw`` with three arguments. If warnings are errors, the warning would replace
     # each cancellation.
     "throw_arguments": ("misc_ops.c", "(_m, type, value, traceback, NULL)", "(_m, value, NULL)"),
 }

@@ -14,6 +14,7 @@ from tests.support.surroundings import PROXIES
 pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).parents[3]
+_SOURCE = "Makefile", "pyproject.toml", "deploy", "requirements", "scripts", "src", "tests"
 
 
 @pytest.mark.parametrize("target", ["run", "test"])
@@ -27,7 +28,7 @@ ROOT = Path(__file__).parents[3]
     ],
 )
 def test_an_unsuitable_python_gets_one_line_with_the_remedy(tmp_path, target, defect, remedy):
-    for name in ("Makefile", "pyproject.toml", "requirements", "scripts", "src", "tests"):
+    for name in _SOURCE:
         (tmp_path / name).symlink_to(ROOT / name)
     python = tmp_path / "python"
     python.write_text(f"#!{sys.executable}\nimport sys\n{defect}\nexec(sys.argv[2])\n")
@@ -43,7 +44,7 @@ def test_an_unsuitable_python_gets_one_line_with_the_remedy(tmp_path, target, de
 
 @pytest.mark.slow
 def test_an_older_python_is_passed_over_and_its_environment_replaced(tmp_path):
-    for name in ("Makefile", "pyproject.toml", "requirements", "scripts", "src", "README.md", "LICENSE"):
+    for name in (*_SOURCE, "README.md", "LICENSE"):
         (tmp_path / name).symlink_to(ROOT / name)
     older = tmp_path / ".venv/bin/python"
     older.parent.mkdir(parents=True)
@@ -64,7 +65,7 @@ def test_an_older_python_is_passed_over_and_its_environment_replaced(tmp_path):
 @pytest.mark.parametrize("broken", ["cc", "patch"])
 def test_a_dependency_that_cannot_be_built_gets_a_few_lines_with_the_remedy(tmp_path, broken):
     """lmdb runs ``patch`` while pip collects it, and the compiler later."""
-    for name in ("Makefile", "pyproject.toml", "requirements", "scripts", "src", "tests"):
+    for name in _SOURCE:
         (tmp_path / name).symlink_to(ROOT / name)
     (tmp_path / broken).symlink_to(shutil.which("false"))
     variables = os.environ | PROXIES | {"PIP_NO_BINARY": "lmdb", "PIP_NO_CACHE_DIR": "1", "CC": "cc"}

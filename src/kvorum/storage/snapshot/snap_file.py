@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection
 from typing import Final, NamedTuple, final
 
 from crc32c import crc32c
+from google.protobuf.message import DecodeError
 
 from kvorum.proto import snap_pb2
 from kvorum.proto.wire import varint
@@ -61,7 +62,7 @@ def decode_snap_file(content: bytes, path: str) -> Snapshot:
     message = snap_pb2.snapshot()
     try:
         message.ParseFromString(content)
-    except Exception as error:  # protobuf's DecodeError has moved between its releases
+    except DecodeError as error:
         raise_if_out_of_memory(error, len(content))
         raise SnapFileError(f"snap: {path} is not a snapshot file: {error}") from error
     if not message.data or not message.crc:

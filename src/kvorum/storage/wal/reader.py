@@ -16,6 +16,8 @@ from collections.abc import Callable, Sequence
 from itertools import repeat
 from typing import Final, final
 
+from google.protobuf.message import DecodeError
+
 from kvorum.base.limits import MAX_PLAUSIBLE_TERM
 from kvorum.base.steps import interruptible
 from kvorum.proto import record_pb2
@@ -55,7 +57,7 @@ def decode_marker(data: bytes) -> WalSnapshot:
     message = record_pb2.Snapshot()
     try:
         message.ParseFromString(data)
-    except Exception as error:  # protobuf's DecodeError has moved between its releases
+    except DecodeError as error:
         raise CodecError(f"not a snapshot marker: {error}") from error
     conf_state = None
     if message.HasField("conf_state"):
