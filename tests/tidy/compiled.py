@@ -18,7 +18,7 @@ _LAZY = re.compile(r"(itertools\.)?(chain(\.from_iterable)?|islice|takewhile|ite
 _LEVELS = ("debug", "info", "warn", "warning", "error", "exception", "panic", "fatal")
 _LOGGER = re.compile(r".*\b_?(log|logger)|.*\.named\(.*\)", re.IGNORECASE)
 
-EXITS_AT_ONCE = re.compile(r"(asyncio\.timeout|timeouts\.(at|after)|self\._places\.held_for)\(.*\)|response")
+EXITS_AT_ONCE = re.compile(r"(asyncio\.timeout(_at)?|self\._places\.held_for)\(.*\)|response")
 """The asynchronous context managers whose ``__aexit__`` never waits: timeouts, locks and an HTTP response."""
 
 

@@ -24,8 +24,8 @@ from kvorum.client import limits
 from kvorum.client.threads import forks
 
 _LOGGER: Final = logging.getLogger("kvorum.client.uwsgi")
-_HOOK_OPTIONS: Final = ("py-call-uwsgi-fork-hooks", "py-call-osafterfork")
-"""With these, a worker runs Python's fork handlers."""
+_HOOK_OPTION: Final = "py-call-uwsgi-fork-hooks"
+"""With it, a worker runs Python's fork handlers."""
 _APPLICATION_OPTIONS: Final = ("module", "wsgi", "wsgi-file", "file", "eval", "paste", "ini-paste", "pecan")
 _SETTLE_SECONDS: Final = 0.001
 
@@ -48,7 +48,7 @@ def prepare(pause: Callable[[], None], resume: Callable[[], None], *, green: boo
         return
     if not _guard_forks(pause, resume):
         _warn("uWSGI's workers can deadlock if the client is used before the fork; start it with --lazy-apps")
-    elif not any(name in server.opt for name in _HOOK_OPTIONS):
+    elif _HOOK_OPTION not in server.opt:
         _warn(
             "uWSGI's workers can crash if the client is used before the fork; "
             "start it with --py-call-uwsgi-fork-hooks or --lazy-apps"

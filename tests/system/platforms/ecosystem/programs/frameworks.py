@@ -158,7 +158,7 @@ def _servers(*commands):
 _IN_UWSGI = _servers(
     _UWSGI,
     _UWSGI.replace(_HOOKS, "--lazy-apps"),
-    _UWSGI.replace(_HOOKS, "--threads 2 --py-call-osafterfork"),
+    f"{_UWSGI} --threads 2",
     _UWSGI.replace(_HOOKS, "--gevent 10 --gevent-early-monkey-patch"),
 ) | {
     "forks of a busy master": partial(_forks, "uwsgi --master"),
