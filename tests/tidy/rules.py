@@ -103,7 +103,15 @@ ONLY_IN: Final = (
     OnlyIn(r"\bNotImplementedError\b", (), "a method that does not exist is not declared"),
     OnlyIn(
         r"\bset\[(?:asyncio|[A-Z])",
-        ("proxy/", "net/grpc/health.py", "net/listener.py", "net/tls/"),
+        (
+            "proxy/",
+            "net/grpc/health.py",
+            "net/listener.py",
+            "net/tls/",
+            "embed/",
+            "client/interruptions/",
+            "client/watching/start.py",
+        ),
         "the order of such a set depends on memory addresses, so that a simulated run cannot be repeated; use"
         " a dict with the value None",
     ),
