@@ -47,8 +47,8 @@ run: $(VENV)/.run ## serve on 127.0.0.1:2379 with data in ./default.etcd
 demo: $(VENV)/.run ## a cluster of three in the terminal, whose members you can kill; ARGS='--members 5' makes it five
 	exec $(BIN)/kvorum demo $(ARGS)
 
-install: $(VENV)/.run ## install kvorum into installed/bin, compiled if possible; INTO=/opt/kvorum chooses the directory
-	scripts/install.sh $(INTO)
+install: dist/server ## install the compiled server with its own Python into installed/bin; INTO=/opt/kvorum chooses the directory
+	dist/server/install-service --into $(INTO)
 
 deb: ## write a package for this release of Debian or Ubuntu and this architecture to dist
 	scripts/package/deb.sh
@@ -80,13 +80,13 @@ dist/unpacked: dist/compiled
 	mv $@.new $@
 
 # auditwheel gives the compiled package the tag "manylinux", without which package indexes refuse it.
-wheels: dist/compiled ## write two packages to dist: one for any machine, and one compiled for this kind of machine
+wheels: dist/server-wheel ## write two packages to dist: one for any machine, and one compiled for this kind of machine
 	$(PIP) install --require-hashes -r requirements/wheels.lock
 	rm -f dist/*.whl
 	$(PIP) wheel --no-deps --no-build-isolation -w dist .
-	PATH=$(BIN):$$PATH auditwheel repair -w dist dist/compiled/*.whl
+	PATH=$(BIN):$$PATH auditwheel repair -w dist dist/server-wheel/*.whl
 
-artifacts: $(VENV)/.run ## write the sdist, both wheels, the Debian package, the chart and their checksums to dist/artifacts
+artifacts: $(VENV)/.run ## write the archive of a server, the sdist, both wheels, the Debian package, the chart and their checksums to dist/artifacts
 	scripts/package/artifacts.sh $(ARGS)
 
 ##@ Develop
@@ -184,7 +184,7 @@ dist/coredns:
 	mv $@.new $@
 
 # Without micromamba or root, the guides that need CoreDNS or PostgreSQL are left out.
-test-guides: dist/compiled dist/examples dist/patroni $(VENV)/.run $(VENV)/.dev ## the guides, examples and packages that CI leaves out
+test-guides: dist/server dist/examples dist/patroni $(VENV)/.run $(VENV)/.dev ## the guides, examples and packages that CI leaves out
 	-$(MAKE) dist/coredns
 	-scripts/peers.sh guides
 	$(PYTEST) -n 4 $(call marked,slow and guide)
@@ -308,8 +308,8 @@ test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a rea
 test-deb: $(VENV)/.run $(VENV)/.dev ## the package, its unit and the guides with real packages, in containers with Debian 12 and 13 (needs root and debootstrap)
 	$(BIN)/python -m pytest --timeout=3600 $(patsubst %,tests/system/platforms/hosts/test_%.py,package mounts migration guides) $(ARGS)
 
-test-artifacts: dist/twine dist/kubernetes $(VENV)/.dev ## the files of make artifacts, also as upgrades of the last release (needs root on Debian 12, debootstrap and make peers)
-	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest --timeout=3600 tests/system/platforms/hosts/test_artifacts.py $(ARGS)
+test-artifacts: dist/server dist/twine dist/kubernetes $(VENV)/.dev ## the files of make artifacts, also as upgrades of the last release (needs root on Debian 12, debootstrap and make peers)
+	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest --timeout=3600 tests/system/platforms/hosts/test_{archive,artifacts}.py $(ARGS)
 
 test-machines: $(VENV)/.run $(VENV)/.dev ## make run and make test on bare Debian 12 and 13, with unusual settings (needs root, debootstrap and micromamba)
 	$(BIN)/python -m pytest --timeout=3600 tests/system/platforms/hosts/test_two_commands.py $(ARGS)
@@ -342,24 +342,20 @@ test-windows: dist/windows $(VENV)/.dev ## the tests for Windows (needs wine and
 
 ##@ Benchmarks
 
-# The compiled build, for the system's Python if that is optimized, as the Debian package's is.
-dist/bench/package: $(SOURCE) requirements/run.lock requirements/compile.lock | $(VENV)/.run $(VENV)/.dev
-	$(BIN)/python -m bench.harness.build
-
-# Without a C compiler, the benchmark leaves out the compiled build, and without micromamba the API server.
+# Without conda-forge, the benchmark leaves out the compiled build, and without micromamba the API server.
 bench: $(VENV)/.run $(VENV)/.dev ## compare Kvorum with etcd 3.7 (needs make peers); ARGS=--help shows the options
 	scripts/peers.sh bench
 	-$(MAKE) dist/kubernetes
-	-$(MAKE) dist/bench/package
+	-$(MAKE) dist/server
 	$(BIN)/python -m $(if $(ARGS),bench $(ARGS),bench.everything)
 
-bench-archive: dist/bench/package $(VENV)/.dev ## the cost of --archive-url, and the speed of a restore (needs make peers)
+bench-archive: dist/server $(VENV)/.dev ## the cost of --archive-url, and the speed of a restore (needs make peers)
 	$(BIN)/python -m bench.archive
 
-bench-repair: dist/bench/package $(VENV)/.dev ## the cost of a scrub, and the return of a wiped member (needs h2load)
+bench-repair: dist/server $(VENV)/.dev ## the cost of a scrub, and the return of a wiped member (needs h2load)
 	$(BIN)/python -m bench.repair $(ARGS)
 
-bench-scale: dist/bench/package $(VENV)/.dev ## time and heap of start, scrub and repair at 2 GB and 20 GB (needs 45 GB of disk)
+bench-scale: dist/server $(VENV)/.dev ## time and heap of start, scrub and repair at 2 GB and 20 GB (needs 45 GB of disk)
 	$(BIN)/python -m bench.scale $(ARGS)
 
 bench-console: dist/browser $(VENV)/.dev ## the pages of the console with a million keys, and their cost (needs chromium and h2load)

@@ -66,7 +66,7 @@ def _arguments() -> argparse.Namespace:
         action="append",
         default=[],
         metavar="NAME=FOLDER",
-        help="a further Kvorum to compare the compiled build with, such as old=../old/dist/bench/package",
+        help="a further Kvorum to compare the compiled build with: the folder that contains its package",
     )
     arguments = parser.parse_args()
     arguments.folders = FOLDERS | dict(arguments.add)
@@ -83,7 +83,7 @@ def _servers(names: Sequence[str], folders: dict[str, Path]) -> list[Server]:
         if name == ETCD:
             found.append(servers.etcd())
         elif name == COMPILED and not any(folders[name].glob("kvorum/raft/*.so")):
-            _say("bench: the compiled build is left out. `make bench` builds it, with a C compiler.")
+            _say("bench: the compiled build is left out. `make bench` builds it.")
         else:
             found.append(servers.kvorum(name, folders[name]))
     return found

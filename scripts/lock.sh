@@ -24,7 +24,7 @@ lock dev --extra build --extra dev --extra tracing --extra s3 --extra age pyproj
 beside compile 'mypy[mypyc]' types-protobuf
 beside docs sphinx myst-parser furo
 beside wheels auditwheel patchelf
-beside server py-rattler pyelftools
+beside server deflate py-rattler pyelftools
 beside twine twine 'readme-renderer[md]'
 beside browser playwright axe-playwright-python
 beside types basedpyright

@@ -13,7 +13,7 @@ from typing import Any, Final
 import psutil
 from rich.table import Table
 
-from bench.harness import pythons, results
+from bench.harness import results
 from bench.harness.lines import Line, ratio_text
 from bench.harness.model import BOUND, RATE
 from bench.harness.rows import ROWS
@@ -23,6 +23,11 @@ from kvorum import __version__
 
 _BUSY_CORES: Final = 0.2
 _LOAD_SECONDS: Final = 1.0
+_DESCRIBE_PYTHON: Final = """
+import platform, sysconfig
+kind = "optimized" if "--enable-optimizations" in sysconfig.get_config_var("CONFIG_ARGS") else "unoptimized"
+print(kind, platform.python_implementation(), sysconfig.get_python_version())
+"""
 
 
 def lines(samples: Samples, rounds: int) -> list[Line]:
@@ -101,8 +106,8 @@ def _command(module: str) -> str:
 
 
 def python_for(folder: Path) -> str:
-    """Describe the Python that runs the package in a folder, as in "optimized CPython 3.11"."""
-    return str(pythons.inspected(python_of(folder)))
+    """Describe the Python that runs the package in a folder, as in "optimized CPython 3.15"."""
+    return subprocess.check_output([python_of(folder), "-I", "-c", _DESCRIBE_PYTHON], text=True).strip()
 
 
 def build_columns(build: str) -> dict[str, str]:

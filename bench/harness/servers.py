@@ -1,7 +1,9 @@
 """The servers that are compared, their slow disks, and their CPU time."""
 
+import os
 import re
 import sys
+import sysconfig
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -13,16 +15,16 @@ import psutil
 from tests.support import peers, process
 from tests.support.process import Program
 
-from bench.harness import pythons
-
 ROOT: Final = Path(__file__).parents[2]
 OUT: Final = ROOT / "bench" / "out"
 ETCD: Final = "etcd"
 INTERPRETED: Final = "interpreted"
 COMPILED: Final = "compiled"
-FOLDERS: Final = {INTERPRETED: ROOT / "src", COMPILED: ROOT / "dist" / "bench" / "package"}
+FOLDERS: Final = {
+    INTERPRETED: ROOT / "src",
+    COMPILED: ROOT / f"dist/server/lib/python{sysconfig.get_python_version()}/site-packages",
+}
 """The folders with the package ``kvorum`` of each build. ``make bench`` fills the second one."""
-COMPILED_PYTHON: Final = FOLDERS[COMPILED].parent / "bin" / "python"
 
 _MAIN: Final = "from {}.main import main; raise SystemExit(main())"
 _SYNCS: Final = "fdatasync,fsync,msync,pwritev2"
@@ -51,16 +53,9 @@ def etcd() -> Server:
 
 
 def python_of(folder: Path) -> str:
-    """Return the Python that runs the package in a folder.
-
-    All compiled packages that can do so share one Python, so that a comparison of two shows only their code.
-    The source runs on the project's Python, as it does in ``make run``.
-    """
-    if COMPILED_PYTHON.exists():
-        suffix = pythons.inspected(str(COMPILED_PYTHON)).suffix
-        if any(folder.glob(f"kvorum/raft/*{suffix}")):
-            return str(COMPILED_PYTHON)
-    return sys.executable
+    """Return the Python that runs the package in a folder: that of its server's tree, or the project's."""
+    own = folder.resolve() / "../../../bin/python3"
+    return os.path.normpath(own) if folder.name == "site-packages" else sys.executable
 
 
 def best_build() -> str:

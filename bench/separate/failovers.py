@@ -81,7 +81,7 @@ def main() -> int:
     parser.add_argument("--count", type=int, default=100, help="failovers in each situation (100)")
     options = parser.parse_args()
     program = stores.server_of(options.build).program
-    compileall.compile_dir(servers.FOLDERS[options.build], quiet=2)  # or each start would take longer
+    compileall.compile_dir(servers.FOLDERS[servers.INTERPRETED], quiet=2)  # or each start takes longer
     servers.OUT.mkdir(parents=True, exist_ok=True)
     for situation in [options.only] if options.only else SITUATIONS:
         with (

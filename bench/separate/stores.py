@@ -32,7 +32,7 @@ WAIT_SECONDS: Final = 3600.0
 def server_of(build: str) -> Server:
     """Return a build of Kvorum, or exit if it is missing."""
     if build == COMPILED and not any(FOLDERS[build].glob("kvorum/raft/*.so")):
-        raise SystemExit("bench: the compiled build is missing: run `make dist/bench/package`")
+        raise SystemExit("bench: the compiled build is missing: run `make dist/server`")
     return kvorum(build, FOLDERS[build])
 
 

@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 root=$PWD python=$PWD/.venv/bin/python PATH=$PATH:$PWD/.peers/helm/bin
-all='sdist wheel compiled deb chart'
+all='sdist wheel compiled archive deb chart'
 kinds=${*:-$all}
 unset MAKEFLAGS "${!HATCH_@}"
 umask 022
@@ -18,11 +18,15 @@ wanted() {
   [[ " $kinds " == *" $1 "* ]]
 }
 
+build() {
+  PATH=$root/.venv/bin:$PATH make "$1" PYTHON=python # PYTHON is split at spaces
+}
+
 for kind in $kinds; do
   [[ " $all " == *" $kind "* ]] || fail "cannot build \"$kind\". The kinds are: $all"
 done
 if wanted chart; then
-  command -v helm >/dev/null || fail "needs Helm for the chart. ARGS='sdist wheel compiled deb' leaves the chart out."
+  command -v helm >/dev/null || fail "needs Helm for the chart. ARGS='sdist wheel compiled archive deb' leaves the chart out."
   [[ ! ${KVORUM_IMAGE:-} || $KVORUM_IMAGE =~ ^[a-z0-9-]+[.:][a-z0-9.:-]+(/[a-z0-9._-]+)+$ ]] ||
     fail 'needs a KVORUM_IMAGE of the form HOST/OWNER/NAME, in lower case and without a tag.'
 fi
@@ -46,18 +50,22 @@ export SOURCE_DATE_EPOCH
 "$python" scripts/version.py check
 "$python" -m hatchling build -t sdist -d "$build"
 if wanted sdist; then cp "$build"/kvorum-*.tar.gz "$out"; fi
-if wanted deb; then
-  scripts/package/deb.sh
-  cp dist/kvorum_*.deb "$out"
-fi
+source=$PWD
 
 # The others are built from the sdist, which shows that it is complete.
 cd "$build/unpacked"
 tar -xmf "$build"/kvorum-*.tar.gz --strip-components=1
 if wanted wheel; then "$python" -m hatchling build -t wheel -d "$out"; fi
+# These three share one compilation.
 if wanted compiled; then
-  PATH=$root/.venv/bin:$PATH make wheels PYTHON=python # PYTHON is split at spaces
+  build wheels
   cp dist/*linux*.whl "$out"
+fi
+if wanted archive || wanted deb; then build dist/server; fi
+if wanted archive; then PYTHONPATH=dist/server-tools .venv/bin/python scripts/package/server/archive.py dist/server "$out"; fi
+if wanted deb; then
+  "$source/scripts/package/deb.sh" dist/server # the version of the package comes from the repository
+  cp "$source"/dist/kvorum_*.deb "$out"
 fi
 if wanted chart; then
   cp -rL deploy/helm "$build/chart"

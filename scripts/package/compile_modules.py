@@ -1,4 +1,4 @@
-"""Compiles modules with mypyc while ``make install`` or cibuildwheel builds a wheel.
+"""Compiles modules with mypyc while a wheel is built, for a server or for ``make test-compiled``.
 
 The list is compiled_modules.txt. docs/design/compiled-modules.md has the rules for the modules in it.
 

@@ -82,8 +82,9 @@ prune() {
 
 # The tree may be read-only. The bytecode is validated by a hash, because copies change the times of the files.
 add_bytecode() {
-  "$tree/bin/python3" -I -B -m compileall -q -f -j 0 --invalidation-mode checked-hash -s "$tree" "$library"
-  find "$site/kvorum" -name '*.so' | sed -E 's|(.*)/([^.]*)\..*|\1/__pycache__/\2.cpython-'"${version/./}"'.pyc|' | xargs -rd '\n' rm
+  # For a smaller archive, it has no column numbers, and pip and the compiled modules have none at all.
+  "$tree/bin/python3" -I -B -X no_debug_ranges -m compileall -q -j 0 --invalidation-mode checked-hash \
+    -x "/site-packages/(pip/|kvorum/($(paste -sd '|' scripts/package/compiled_modules.txt))\.py)" -s "$tree" "$library"
 }
 
 add_shared_files() {

@@ -26,6 +26,7 @@ from rattler import (
 CHANNEL = Channel("conda-forge")
 MACHINES = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
 GLIBC = "2.28"
+PYTHON = Path(".python-version").read_text().strip()
 
 
 def lock_file(machine: str) -> Path:
@@ -35,9 +36,8 @@ def lock_file(machine: str) -> Path:
 
 async def lock(machine: str, subdir: str) -> None:
     """Pin the newest packages for one kind of machine."""
-    python = Path(".python-version").read_text().strip()
     wanted = [
-        f"python {python}.* *_cp{python.replace('.', '')}",  # and not the free-threaded build
+        f"python {PYTHON}.* *_cp{PYTHON.replace('.', '')}",  # and not the free-threaded build
         f"gcc_impl_{subdir}",
         f"sysroot_{subdir} {GLIBC}.*",
     ]
