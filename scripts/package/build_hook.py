@@ -11,7 +11,7 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 COMPILE_VARIABLES = ("HATCH_BUILD_HOOK_ENABLE_CUSTOM", "HATCH_BUILD_HOOKS_ENABLE")
-"""Hatchling's variables for optional steps. The build of a server sets the first one."""
+"""Hatchling's variables for optional steps. The Makefile and cibuildwheel set the first one."""
 
 
 class BuildHook(BuildHookInterface):  # type: ignore[type-arg]

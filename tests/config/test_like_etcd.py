@@ -2,6 +2,7 @@
 
 import json
 import os
+import ssl
 import subprocess
 from pathlib import Path
 
@@ -138,6 +139,7 @@ def test_version(tmp_path: Path) -> None:
     assert ours.stdout.splitlines()[0] == theirs.stdout.splitlines()[0].replace("3.5.1", ETCD_VERSION)
     build = "interpreted" if core.__file__.endswith(".py") else "compiled"
     assert ours.stdout.endswith(f"\nBuild: {build}\n")
+    assert f"\nOpenSSL Version: {ssl.OPENSSL_VERSION.split()[1]} " in ours.stdout
 
 
 def test_help(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
 """Packs a server's tree as kvorum-VERSION-linux-ARCHITECTURE.tar.gz. Usage: archive.py TREE DIRECTORY
 
-Only gzip is on every system. To stay small with it, the archive is compressed with libdeflate, and each module
-is followed by its bytecode, whose names and docstrings then cost almost nothing.
+Only gzip is on every system. To stay small with it, the archive is compressed with libdeflate, and each
+module is followed by its bytecode, whose names and docstrings then cost almost nothing.
 """
 
 import io

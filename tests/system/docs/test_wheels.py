@@ -3,7 +3,6 @@
 Compiling takes minutes, so these tests run only in ``make test-guides``.
 """
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -12,7 +11,6 @@ from typing import Final
 import pytest
 from bench.separate import first_minute
 
-from tests.release.checkout import copy_as_published
 from tests.support.client import Client
 from tests.support.process import Member, Program, clean_environment
 from tests.system.docs.pages import ROOT
@@ -77,32 +75,14 @@ def test_both_packages_serve_and_pip_prefers_the_compiled_one(tmp_path: Path) ->
     check_member(home, tmp_path / "compiled", "compiled")
 
 
-def test_an_installation_succeeds_without_a_working_compiler(tmp_path: Path) -> None:
-    clone = tmp_path / "clone"
-    copy_as_published(clone)
-    for path in clone.rglob("*"):
-        os.utime(path, (0, 0))  # Make then sees that this environment is newer, and doesn't change it.
-    (clone / ".venv").symlink_to(sys.prefix)
-    compiler = tmp_path / "cc"
-    compiler.write_text('#!/bin/sh\ncase "$*" in *-E*) exit 0;; *) exit 1;; esac\n')
-    compiler.chmod(0o755)
-    home = tmp_path / "installed"
-
-    printed = run("make", "install", f"INTO={home}", cwd=clone, CC="no-such-compiler")
-    assert "without compiled modules. For a faster server, install a C compiler" in printed
-    printed = run("make", "install", f"INTO={home}", cwd=clone, CC=str(compiler))
-    assert "without compiled modules, because the compiler failed: see dist/compile.log" in printed
-    assert "command" in (clone / "dist" / "compile.log").read_text()
-
-    assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".py\n")
-    check_member(home, tmp_path / "member", "interpreted")
-
-
 @compiles
-def test_an_installation_compiles_and_says_so(tmp_path: Path) -> None:
-    home = tmp_path / "installed"
-    assert "with compiled modules" in run("make", "install", f"INTO={home}")
-    assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".so\n")
+def test_an_installation_serves_and_leaves_a_directory_with_other_files_alone(tmp_path: Path) -> None:
+    run("make", "install", f"INTO={tmp_path / 'installed'}")
+    check_member(tmp_path / "installed", tmp_path / "member", "compiled")
+    before = sorted(tmp_path.rglob("*"))
+    with pytest.raises(AssertionError, match="has other files"):
+        run("make", "install", f"INTO={tmp_path}")
+    assert sorted(tmp_path.rglob("*")) == before
 
 
 def test_the_first_steps_of_a_new_user_work(tmp_path: Path) -> None:

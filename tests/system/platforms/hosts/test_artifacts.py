@@ -28,7 +28,9 @@ from tests.system.release.upgrades.old_releases import LAST_RELEASE, member_in, 
 REPOSITORY = "https://git.example.com/ada/kvorum"
 IMAGE = "images.example.com/ada/kvorum"
 MAINTAINER = "Ada & Zoë <ada@example.com>"
-SDIST, WHEEL, COMPILED, DEB, CHART = KINDS = "*.tar.gz", "*-any.whl", "*manylinux*.whl", "*.deb", "*.tgz"
+SDIST, ARCHIVE = f"kvorum-{__version__}.tar.gz", "*-linux-*.tar.gz"
+WHEEL, COMPILED, DEB, CHART = "*-any.whl", "*manylinux*.whl", "*.deb", "*.tgz"
+KINDS = SDIST, ARCHIVE, WHEEL, COMPILED, DEB, CHART
 
 
 @pytest.fixture(scope="module")
@@ -84,12 +86,20 @@ def test_each_file_has_a_checksum(artifact):
     assert sorted(checked.splitlines()) == sorted(f"{artifact(kind).name}: OK" for kind in KINDS)
 
 
-@pytest.mark.parametrize("kind", [SDIST, WHEEL, COMPILED, CHART])
+@pytest.mark.parametrize("kind", [SDIST, ARCHIVE, WHEEL, COMPILED, CHART])
 def test_each_archive_has_its_licenses_and_no_untracked_file(artifact, kind):
     names = {name.rpartition("/")[2] for name in names_in(artifact(kind))}
     assert {"LICENSE", "NOTICE"} <= names
-    assert ("LICENSE.mypyc" in names) == (kind == COMPILED)
+    assert ("LICENSE.mypyc" in names) == (kind in (ARCHIVE, COMPILED))
     assert "private.key" not in names
+
+
+def test_the_archive_and_the_package_have_the_same_tree(artifact, tmp_path):
+    (tree := tmp_path / "tree").mkdir()
+    run("tar", "-xf", artifact(ARCHIVE), "--strip-components=1", cwd=tree)
+    run("dpkg-deb", "--extract", artifact(DEB), tmp_path / "package")
+    assert run("diff", "-r", tree, tmp_path / "package/usr/lib/kvorum") == ""
+    check_version(run(tree / "bin/kvorum", "--version"), "compiled")
 
 
 def test_pypi_accepts_the_metadata_and_each_link_of_the_readme_has_a_target(artifact, tmp_path):
