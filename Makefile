@@ -50,7 +50,7 @@ demo: $(VENV)/.run ## a cluster of three in the terminal, whose members you can 
 install: dist/server ## install the compiled server with its own Python into installed/bin; INTO=/opt/kvorum chooses the directory
 	dist/server/install-service --into $(INTO)
 
-deb: ## write a package for this release of Debian or Ubuntu and this architecture to dist
+deb: dist/server ## write a package for Debian and Ubuntu on this architecture to dist
 	scripts/package/deb.sh
 
 # The package for this machine, with machine code of the modules that scripts/package/compiled_modules.txt lists.
@@ -306,7 +306,7 @@ test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a rea
 	PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m tests.system.platforms.hosts $(ARGS)
 
 test-deb: $(VENV)/.run $(VENV)/.dev ## the package, its unit and the guides with real packages, in containers with Debian 12 and 13 (needs root and debootstrap)
-	$(BIN)/python -m pytest --timeout=3600 $(patsubst %,tests/system/platforms/hosts/test_%.py,package mounts migration guides) $(ARGS)
+	$(BIN)/python -m pytest --timeout=3600 $(patsubst %,tests/system/platforms/hosts/test_%.py,package service mounts migration guides) $(ARGS)
 
 test-artifacts: dist/server dist/twine dist/kubernetes $(VENV)/.dev ## the files of make artifacts, also as upgrades of the last release (needs root on Debian 12, debootstrap and make peers)
 	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest --timeout=3600 tests/system/platforms/hosts/test_{archive,artifacts}.py $(ARGS)

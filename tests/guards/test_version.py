@@ -124,7 +124,7 @@ def test_a_file_that_git_cannot_classify_is_named_as_a_possible_cause(source):
 
 def test_each_script_and_lock_file_that_a_build_uses_counts_as_source():
     names = runpy.run_path(str(ROOT / "scripts/version.py"))["source_names"]()
-    builds = "deploy/Dockerfile", "deploy/debian/rules", *fnmatch.filter(names, "scripts/*")
+    builds = "deploy/Dockerfile", *fnmatch.filter(names, "scripts/*")
     texts = [(ROOT / name).read_text() for name in builds]
     texts.append((ROOT / "Makefile").read_text().partition("##@ Develop")[0])
     used = set(re.findall(r"(?:scripts|requirements)/[\w/]+\.(?:sh|py|lock|txt)", "\n".join(texts)))

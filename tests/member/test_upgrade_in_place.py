@@ -1,5 +1,6 @@
 """A running member keeps working after another release is installed over it, or its files are removed."""
 
+import fcntl
 import re
 import shutil
 import sys
@@ -68,6 +69,17 @@ def test_a_member_outlives_its_installed_files(tmp_path, start_member):
         assert "events" in last, last
         assert last["events"][-1]["verdict"]["checker"] == ""
     assert not folder.exists()
+
+
+@pytest.mark.slow
+def test_a_member_locks_the_folder_of_its_release_while_it_runs(tmp_path, start_member):
+    program = install(tmp_path / "installed")
+    with open(tmp_path / "installed/environment/running.lock", "w") as lock:
+        member = start_member(program)
+        with pytest.raises(BlockingIOError):
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        member.stop()
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
 def test_every_dependency_is_kept():

@@ -13,7 +13,6 @@ _PACKAGES = {
     "buildah": "buildah",
     "cc": "build-essential",
     "debootstrap": "debootstrap",
-    "dh": "debhelper python3-dev python3-venv",
     "gcc": "build-essential",
     "mkfs.ext4": "e2fsprogs",
     "mvn": "maven",

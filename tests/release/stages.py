@@ -54,9 +54,7 @@ RELEASE = (
     Stage("test-guides", needs=(*_CONDA, "cc", "root"), builds_commit=True),
     Stage("test-browser", needs=(*_PEERS, "chromium"), unread=_PROSE),
     Stage("test-sanitized", needs=("gcc",), unread=_PROSE_BUT_README),
-    Stage(
-        "test-artifacts", needs=(*_CONDA, "root", "debootstrap", "dh", "ip", peers.HELM), builds_commit=True
-    ),
+    Stage("test-artifacts", needs=(*_CONDA, "root", "debootstrap", "ip", peers.HELM), builds_commit=True),
 )
 """The release check. The cheap stages come first, so that most faults show within minutes."""
 

@@ -13,4 +13,4 @@ runs:
       run: |
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
         apt-get update
-        apt-get install -y build-essential debhelper debootstrap lintian python3-dev python3-venv
+        apt-get install -y build-essential debootstrap

@@ -90,13 +90,13 @@ add_bytecode() {
 add_shared_files() {
   local share=$tree/share command
   install -Dm644 -t "$share/systemd" deploy/systemd/*.service
-  install -m644 "$(find deploy -name kvorum.env)" "$share"
+  install -m644 deploy/kvorum.env "$share"
   install -Dm644 -t "$share/licenses/kvorum" LICENSE NOTICE
   install -m644 $here/licenses.txt "$share/licenses/README"
   (cd "$tree" && find lib -type f -regextype posix-extended -regex '.*\.dist-info/(licenses/|sboms/|LICEN[CS]E).*' -printf ' %p\n') |
     LC_ALL=C sort >>"$share/licenses/README"
-  install -Dm644 "$(find deploy -name kvorum.bash)" "$share/bash-completion/completions/kvorum"
-  install -Dm644 "$(find deploy -name kvorum.zsh)" "$share/zsh/vendor-completions/_kvorum"
+  install -Dm644 deploy/completions/kvorum.bash "$share/bash-completion/completions/kvorum"
+  install -Dm644 deploy/completions/kvorum.zsh "$share/zsh/vendor-completions/_kvorum"
   mkdir -p "$share"/{fish/vendor_completions.d,man/man1}
   for command in kvorumctl kvorumutl; do
     "$tree/bin/$command" completion bash >"$share/bash-completion/completions/$command"

@@ -57,8 +57,8 @@ def freeze_support() -> None:
 def options() -> list[str]:
     """Return Python's options for a child process. With ``-P``, it does not search the working directory.
 
-    If this process ignores variables such as PYTHONPATH or the user's site directory, as the commands of the
-    Debian package do, so must the child. The variables stay set, because the user's programs may need them.
+    If this process ignores variables such as PYTHONPATH or the user's site directory, as the commands of a
+    server do, so must the child. The variables stay set, because the user's programs may need them.
     """
     inherited = {"-E": sys.flags.ignore_environment, "-s": sys.flags.no_user_site}
     return ["-P", *(option for option, is_set in inherited.items() if is_set)]

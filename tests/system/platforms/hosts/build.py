@@ -23,9 +23,11 @@ GATEWAY = "10.0.0.254"
 """The address of the tests, the control plane and the DNS server."""
 
 FILES = Path(__file__).with_name("files")
-_SOURCE = ("Makefile", "pyproject.toml", "README.md", "LICENSE", "NOTICE", "requirements", "scripts", "src")
-_PACKAGING = ("deploy/debian", "deploy/systemd")
-_FOR_IMAGE = (".dockerignore", "deploy/debian/copyright", "deploy/entrypoint.sh", "deploy/healthcheck")
+_SOURCE = (
+    ".python-version", "Makefile", "pyproject.toml", "README.md", "LICENSE", "NOTICE", "requirements",
+    "scripts", "src", "deploy/completions", "deploy/install-service", "deploy/kvorum.env", "deploy/systemd",
+)  # fmt: skip
+_FOR_IMAGE = (".dockerignore", "deploy/Dockerfile", "deploy/entrypoint.sh", "deploy/healthcheck")
 _FOR_DOWNLOADS = ("/etc/resolv.conf", "/etc/pip.conf", "/etc/ssl/certs/ca-certificates.crt")
 
 
@@ -59,11 +61,6 @@ def run_online(root, script):
     """Run a script in a root directory, with this machine's network and its settings for downloads."""
     _copy_download_settings(root)  # each time, because installing ca-certificates replaces one of them
     _inside(root, script)
-
-
-def _copy_source(root):
-    (root / "root/kvorum").mkdir()
-    _run("cp", "--parents", *_tracked(*_SOURCE, *_PACKAGING), root / "root/kvorum", cwd=ROOT)
 
 
 def _pack(root):
@@ -101,8 +98,8 @@ def guest(target):
         echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
         apt-get update
         apt-get install -y --no-install-recommends systemd-sysv dbus linux-image-cloud-amd64 zstd procps \
-          openssh-server iproute2 curl jq openssl nfs-kernel-server prometheus build-essential debhelper \
-          python3-dev python3-venv docker.io containerd containernetworking-plugins
+          openssh-server iproute2 curl jq openssl nfs-kernel-server prometheus \
+          docker.io containerd containernetworking-plugins
         apt-get clean
         systemctl enable systemd-networkd
         systemctl disable nfs-server prometheus docker docker.socket containerd
@@ -114,11 +111,10 @@ def guest(target):
 
 
 def host(target):
-    """The disk of the production guide's hosts, with the package built as it says."""
+    """The disk of the production guide's hosts, with the package where it expects it."""
     root = target / "root"
     _copy_root("guest", root)
-    _copy_source(root)
-    _inside(root, "cd ~/kvorum; make deb")
+    _run("install", "-Dm644", "-t", root / "root/kvorum/dist", *CACHE.glob("deb/*.deb"))
     _pack(root)
 
 
@@ -140,67 +136,40 @@ def bare13(target):
     bare(target, "debian13")
 
 
-def builder(target, system="debian"):
-    """Debian with only the packages that the manual names for ``make deb``, and an unprivileged user."""
-    _copy_root(system, target)
+def deb(target):
+    _run("make", "deb", cwd=ROOT)
+    _run("cp", *ROOT.glob("dist/kvorum_*.deb"), target)
+
+
+def last_deb(target):
+    """The package of the last release, which fits only Debian 12."""
+    root = target / "root"
+    _copy_root("debian", root)
+    export_commit(LAST_RELEASE, root / "root/kvorum")
     script = """
         echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
         apt-get update
         apt-get install -y --no-install-recommends build-essential debhelper python3-dev python3-venv
-        apt-get clean
-        useradd --create-home builder
+        cd ~/kvorum; make deb
     """
-    _inside(target, script)
-
-
-def builder13(target):
-    builder(target, "debian13")
-
-
-def deb(target, system="builder", copy_source=_copy_source):
-    """The package, built by an unprivileged user from a copy of the source without ``.git``."""
-    root = target / "root"
-    _copy_root(system, root)
-    copy_source(root)
-    _inside(root, "mv ~/kvorum /srv; cd /srv/kvorum; chown -R builder: .; runuser -u builder make deb")
-    _run("mv", *root.glob("srv/kvorum/dist/*.deb"), target)
+    _inside(root, script)
+    _run("mv", *root.glob("root/kvorum/dist/*.deb"), target)
     shutil.rmtree(root)
 
 
-def deb13(target):
-    deb(target, "builder13")
-
-
-def last_deb(target):
-    """The package of the last release, for Debian 12."""
-    deb(target, copy_source=lambda root: export_commit(LAST_RELEASE, root / "root/kvorum"))
-
-
-def installed(target, system="bare"):
-    """The bare Debian after ``make install``."""
-    _copy_root(system, target)
-    _copy_source(target)
-    _inside(target, "apt-get install -y make python3-venv")
-    run_online(target, "cd ~/kvorum; make install INTO=/opt/kvorum")
-
-
-def installed13(target):
-    installed(target, "bare13")
-
-
 def base(target):
-    """The Dockerfile's base. Like the official one, it is Debian with a Python that has no bytecode."""
+    """The base of the Dockerfile's first stage. Like the official one, it is Debian with a Python."""
     _copy_root("debian", target)
     shutil.rmtree(target / "usr/local")
     _run(
         "micromamba", "create", "-qy", "--always-copy", "-c", "conda-forge", "-p", target / "usr/local",
-        "--relocate-prefix", "/usr/local", f"python={_base_name().split(':')[1].split('-')[0]}",
+        "--relocate-prefix", "/usr/local", f"python={_base_names()[0].split(':')[1].split('-')[0]}",
     )  # fmt: skip
-    _inside(target, "apt-get clean; find /usr/local -name '*.pyc' -delete; rm -r /var/lib/apt/lists/*")
+    _inside(target, "apt-get clean; rm -r /var/lib/apt/lists/*")
 
 
-def _base_name():
-    return next(rest.split()[0] for word, rest in instructions() if word == "FROM")
+def _base_names():
+    return [rest.split()[0] for word, rest in instructions() if word == "FROM"]
 
 
 def image(target):
@@ -221,7 +190,8 @@ def image(target):
     _run("cc", "-static", "-xc", "-o", target / "pause", "-", input=program)
     commit(target / "pause", '--entrypoint=["/pause"]', f"docker-archive:{target}/pause.tar:localhost/pause")
     path = "--env=PATH=/usr/local/bin:/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin"
-    commit(CACHE / "base", path, f"docker.io/library/{_base_name()}")
+    commit(CACHE / "base", path, f"docker.io/library/{_base_names()[0]}")
+    commit(CACHE / "debian13", path, f"docker.io/library/{_base_names()[-1]}")
     buildah(
         "build", "--isolation=chroot", "--pull-never", "--format=docker", "--file=deploy/Dockerfile",
         f"--build-arg=COMMIT={IMAGE_COMMIT}", f"--tag=docker-archive:{target}/kvorum.tar:{IMAGE}", ".",
@@ -253,18 +223,13 @@ _INPUTS = {
     debian: ((), ()),
     debian13: ((), ()),
     guest: ((debian,), ()),
-    host: ((guest,), (*_SOURCE, *_PACKAGING, FILES, __file__)),
+    host: ((guest, deb), (FILES, __file__)),
     bare: ((debian,), ()),
     bare13: ((debian13, bare), ()),
-    builder: ((debian,), ()),
-    builder13: ((debian13,), ()),
-    deb: ((builder,), (*_SOURCE, *_PACKAGING, __file__)),
-    deb13: ((builder13,), (*_SOURCE, *_PACKAGING, __file__)),
-    last_deb: ((builder,), ("tests/system/release/upgrades/old_releases.py",)),
-    installed: ((bare,), (*_SOURCE, "deploy/systemd")),
-    installed13: ((bare13,), (*_SOURCE, "deploy/systemd", __file__)),
+    deb: ((), (*_SOURCE, "deploy/debian")),
+    last_deb: ((debian,), ("tests/system/release/upgrades/old_releases.py",)),
     base: ((debian,), ("deploy/Dockerfile",)),
-    image: ((base,), (*_SOURCE, *_FOR_IMAGE)),
+    image: ((base, debian13), (*_SOURCE, *_FOR_IMAGE)),
     node: ((guest, image), (FILES, __file__)),
     coredns: ((), ()),
 }
@@ -299,15 +264,14 @@ def _build_if_outdated(step, digest):
         sys.stderr.write(f"built {target} in {time.monotonic() - began:.0f} s\n")
 
 
-def package(release):
-    """Return the path of the package for Debian 12 or 13, and build it if it is outdated.
+def package():
+    """Return the path of the package, and build it if it is outdated.
 
     If ``KVORUM_TEST_PACKAGES`` names a directory, the package is taken from there instead.
     """
     if not (directory := os.environ.get("KVORUM_TEST_PACKAGES")):
-        step = {12: deb, 13: deb13}[release]
-        make(step)
-        directory = CACHE / step.__name__
-    found = list(Path(directory).resolve().glob(f"kvorum_*+debian{release}_*.deb"))
-    assert len(found) == 1, f"{directory} must have one package for Debian {release}, but has {len(found)}"
+        make(deb)
+        directory = CACHE / "deb"
+    found = list(Path(directory).resolve().glob("kvorum_*.deb"))
+    assert len(found) == 1, f"{directory} must have one package, but has {len(found)}"
     return found[0]

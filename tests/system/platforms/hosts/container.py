@@ -10,7 +10,7 @@ import psutil
 
 from tests.support.waiting import wait_until
 
-_VARIABLES = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "container": "tests"}
+_VARIABLES = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "container": "tests"}
 # As in any container, the devices and kernel settings of this machine are out of reach.
 _BOOT = """
     mount --bind . .; cd "$PWD"

@@ -21,7 +21,7 @@ def prepare(release, root, script):
     step = {12: build.bare, 13: build.bare13}[release]
     build.make(step)
     build._copy_root(step.__name__, root)
-    package = build.package(release)
+    package = build.package()
     subprocess.run(["install", "-Dm644", "-t", root / "root/kvorum/dist", package], check=True)
     build._inside(root, script)
     for name in ("machine-id", "resolv.conf"):

@@ -40,7 +40,7 @@ def test_the_image_names_its_release_and_its_licenses(node):
     version = node.run("docker run --rm kvorum --version")
     assert __version__ in version
     assert IMAGE_COMMIT in version
-    text = node.run("docker run --rm --entrypoint cat kvorum /opt/kvorum/NOTICE /opt/kvorum/copyright")
+    text = node.run("docker run --rm -w /opt/kvorum/share/licenses kvorum /bin/cat kvorum/NOTICE README")
     assert all(word in text for word in ("The etcd Authors", "/LICENSE.mypyc", "/crc32c-", "libuv"))
 
 
@@ -82,6 +82,6 @@ def test_a_stop_during_the_imports_is_not_lost(node):
 
 
 def test_a_start_compiles_no_module(node):
-    container = start(node, "-e PYTHONVERBOSE=1 kvorum")
+    container = start(node, "kvorum /opt/kvorum/bin/python3 -v -m kvorum.main")
     said = node.run(f"docker logs {container} 2>&1 | grep 'code object from'")
     assert [line for line in said.splitlines() if ".pyc" not in line] == []

@@ -12,7 +12,7 @@ SETTINGS = "/etc/kvorum/kvorum.env"
 INSTALL = "apt-get install -y ~/kvorum/dist/*.deb"
 _PACKAGES = r"""
     apt-get update
-    apt-get install -y python3 openssh-server openssl curl jq etcd-client
+    apt-get install -y openssh-server openssl curl jq etcd-client
     apt-get clean
     apt-get install -y --download-only nginx haproxy prometheus bind9 cron logrotate ~/kvorum/dist/*.deb
     ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519

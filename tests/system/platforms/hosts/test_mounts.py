@@ -23,7 +23,7 @@ def host(request, tmp_path):
     build.make(step)
     with Container(build.CACHE / step.__name__, tmp_path / "root") as host:
         host.wait_booted()
-        host.install(build.package(request.param))
+        host.install(build.package())
         yield host
 
 

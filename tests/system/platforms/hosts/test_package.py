@@ -17,28 +17,27 @@ from tests.tools.shells import COMPLETED, FILES, SHELLS, typing
 
 SETTINGS = "/etc/kvorum/kvorum.env"
 SITE = "/usr/lib/kvorum/lib/python3.*/site-packages"
-PYTHONS = {12: "python3.11", 13: "python3.13"}
+RUNTIME = "/usr/lib/kvorum-runtime"
 BARE = {12: build.bare, 13: build.bare13}
-INSTALLED = {12: build.installed, 13: build.installed13}
 PATIENT = "--dial-timeout=120s --command-timeout=120s"
 CTL = f"kvorumctl {PATIENT}"
 COLOUR = f"{CTL} get colour --print-value-only"
 
 
-@pytest.fixture(scope="module", params=PYTHONS, ids="debian{}".format)
+@pytest.fixture(scope="module", params=BARE, ids="debian{}".format)
 def release(request):
     return request.param
 
 
 @pytest.fixture(scope="module")
-def package(release):
-    return build.package(release)
+def package():
+    return build.package()
 
 
 @pytest.fixture
 def boot(tmp_path, release):
-    def boot(steps=BARE):
-        step = steps[release]
+    def boot():
+        step = BARE[release]
         build.make(step)
         host = stack.enter_context(Container(build.CACHE / step.__name__, tmp_path / "root"))
         host.wait_booted()
@@ -65,15 +64,24 @@ def download(host, names):
 def start(host):
     """Start a member with changed settings, and write a key. Returns the text of the settings."""
     host.run(f"echo ETCD_NAME=one >>{SETTINGS}; systemctl enable --now kvorum")
-    host.run(f"PATH=/opt/kvorum/bin:$PATH; {CTL} put colour green")
+    host.run(f"{CTL} put colour green")
     return host.run(f"cat {SETTINGS}")
+
+
+def unpack(host, package):
+    """Put the package's tree into /home/ada/kvorum, as a user with a strict umask unpacks the archive."""
+    shutil.copy(package, host.root / "srv/kvorum.deb")
+    host.run("""
+        useradd --create-home ada; cd /home/ada; dpkg-deb --extract /srv/kvorum.deb .; mv usr/lib/kvorum .
+        chown -R ada: .; chmod -R go= .
+    """)
 
 
 def later_release(package, directory, change="true"):
     """Return a package with a higher version and other default settings."""
     script = f"""
         dpkg-deb --raw-extract "$0" {directory}; cd {directory}
-        sed -i '/^Version:/s/$/.1/' DEBIAN/control; echo '# new' >>usr/share/kvorum/kvorum.env
+        sed -i '/^Version:/s/$/.1/' DEBIAN/control; echo '# new' >>usr/lib/kvorum/share/kvorum.env
         {change}
         dpkg-deb -Znone --build . {directory}.deb
     """
@@ -88,10 +96,10 @@ def test_the_lintian_of_the_release_finds_nothing(boot, package):
     host.run("runuser -u nobody -- lintian --fail-on=error,warning /srv/*.deb")
 
 
-def test_an_installation_is_complete_and_starts_nothing(boot, package, release):
+def test_an_installation_is_complete_and_starts_nothing(boot, package):
     host = boot()
     assert "Warning" not in host.install(package)
-    host.run("! command -v cc gcc pip pip3")
+    assert host.run("command -v cc gcc pip pip3 python3; true") == ""
     for name in ("kvorum", "kvorum-grpc-proxy"):
         assert unit(host, "ActiveState", "UnitFileState", of=name) == ["inactive", "disabled"]
     assert host.run(f"id -u kvorum; stat -c '%a %U:%G' {SETTINGS}") == "479\n640 root:kvorum"
@@ -101,11 +109,12 @@ def test_an_installation_is_complete_and_starts_nothing(boot, package, release):
     assert set(re.findall(rf"code object from '?{SITE}/\S+\.(pyc?)", imports)) == {"pyc"}
     assert "Build: compiled" in host.run("runuser -u kvorum -- kvorum --version")
     licences = host.run("cat /usr/share/doc/kvorum/copyright")
+    host.run("ls $(grep -o '/usr/[^ ,]*[^ ,.]' /usr/share/doc/kvorum/copyright)")
     for name in host.run(f"cd {SITE}; ls -d *.dist-info").split():
         assert re.search(rf"{name}/\S*LICEN| {name.split('-')[0]}: Copyright", licences), name
 
     start(host)
-    assert host.run(f"readlink /proc/{unit(host, 'MainPID')[0]}/exe") == f"/usr/bin/{PYTHONS[release]}"
+    assert host.run(f"readlink /proc/{unit(host, 'MainPID')[0]}/exe").startswith(f"{RUNTIME}/releases/")
     host.run(r"printf 'ENDPOINTS=127.0.0.1:2379\nLISTEN=127.0.0.1:3379\n' >/etc/kvorum/grpc-proxy.env")
     assert host.run(f"systemctl start kvorum-grpc-proxy; {COLOUR} --endpoints=127.0.0.1:3379") == "green"
     assert host.run("dpkg --verify kvorum") == ""
@@ -131,10 +140,10 @@ def test_man_and_each_shell_find_their_files(boot, package):
         assert host.run(f"cd /srv; {typing(shell, setup, lines)}").splitlines() == list(lines.values()), shell
 
 
-def test_only_the_programs_of_the_user_are_affected_by_the_settings_for_python(boot, package, release):
+def test_only_the_programs_of_the_user_are_affected_by_the_settings_for_python(boot, package):
     host = boot()
     host.install(package)
-    for folder in ("/srv", f"/root/.local/lib/{PYTHONS[release]}/site-packages"):
+    for folder in ("/srv", host.run("/usr/lib/kvorum/bin/python3 -m site --user-site")):
         files = f"{folder}/{{sitecustomize,usercustomize,lmdb,runpy}}.py"
         host.run(f"mkdir -p {folder}; echo 'import os; os._exit(9)' | tee {files}")
     script = f"""
@@ -152,8 +161,8 @@ def test_only_the_programs_of_the_user_are_affected_by_the_settings_for_python(b
 def test_tracing_with_the_libraries_that_the_manual_adds(boot, package):
     host = boot()
     host.install(package)
-    download(host, "python3-pip")
-    build.run_online(host.root, f"umask 077; {from_manual('opentelemetry')}")
+    download(host, "ca-certificates")
+    build.run_online(host.root, f"umask 077; {from_manual('opentelemetry').replace('/opt/', '/usr/lib/')}")
     names = "ETCD_ENABLE_DISTRIBUTED_TRACING=true ETCD_DISTRIBUTED_TRACING_SAMPLING_RATE=1000000"
     host.run(rf"printf '%s\n' {names} >>{SETTINGS}")
     start(host)
@@ -176,34 +185,30 @@ def test_tracing_with_the_libraries_that_the_manual_adds(boot, package):
 
 
 def test_an_upgrade_leaves_the_running_member_and_its_settings(boot, package, tmp_path):
-    """No module of the next release can be imported, so the member and its children must use their own."""
     host = boot()
-    host.run("apt-get install -y etcd-client needrestart")
+    host.run("apt-get install -y needrestart")
     host.install(package)
     settings, before = start(host), unit(host, "MainPID", "ActiveState", "UnitFileState")
-    spoil = f"for file in $(find .{SITE} -type f); do echo 'raise SystemExit(1)' >$file; done"
-    assert "until you restart it" in host.install(later_release(package, tmp_path / "spoiled", spoil))
-    for command in ("snapshot save /tmp/saved.db", "defrag", "user add ada:lovelace"):
-        host.run(f"etcdctl {PATIENT} {command}")
+    assert "until you restart it" in host.install(later_release(package, tmp_path / "next"))
+    host.run("cd /usr/lib/*-linux-gnu; cp -p libc.so.6 upgraded; mv upgraded libc.so.6")
     assert re.search(r"deferred:\n.* kvorum.service", host.run("needrestart -l -r a"))
-    host.install(later_release(package, tmp_path / "next", "sed -i '/^Version:/s/$/.1/' DEBIAN/control"))
     assert unit(host, "MainPID", "ActiveState", "UnitFileState") == before
     assert host.run(f"cat {SETTINGS}") == settings
     assert host.run(f"systemctl restart kvorum; {COLOUR}") == "green"
 
 
-def test_a_move_from_make_install_as_the_manual_describes_it(boot, package):
-    host = boot(INSTALLED)
-    move, setup = from_manual("reenable"), from_manual("useradd")
-    host.run(f"cd ~/kvorum; {setup}\nusermod --uid 480 kvorum")
+def test_a_move_from_the_archive_as_the_manual_describes_it(boot, package):
+    host = boot()
+    unpack(host, package)
+    host.run("/home/ada/kvorum/install-service; usermod --uid 480 kvorum")
     settings, before = start(host), unit(host, "MainPID", "UnitFileState")
     host.install(package)
     host.run("apt-get purge -y kvorum")  # the member is not the package's yet
-    assert "/etc/systemd/system/kvorum.service runs another installation" in host.install(package)
+    assert "/systemd/system/kvorum.service runs another installation" in host.install(package)
     assert unit(host, "MainPID", "UnitFileState") == before
 
-    host.run(move)
-    assert host.run("find /etc/systemd -type f -name 'kvorum*'") == ""
+    host.run(from_manual("reenable"))
+    assert host.run("find /etc/systemd /usr/local /opt -type f -name 'kvorum*'") == ""
     assert "/usr/bin/kvorum" in host.run(f"cat /proc/{unit(host, 'MainPID')[0]}/cmdline")
     host.run("test -e /etc/systemd/system/multi-user.target.wants/kvorum.service")
     assert host.run(f"{COLOUR}; id -u kvorum; cat {SETTINGS}") == f"green\n480\n{settings}"
@@ -216,7 +221,8 @@ def test_a_removal_stops_the_member_and_a_purge_keeps_its_data_and_keys(boot, pa
     start(host)
     host.run("cd /etc/kvorum/tls; kvorumutl cert create localhost")
     (process,) = unit(host, "MainPID")
-    host.run(f"apt-get remove -y kvorum; test ! -e /proc/{process}; test ! -e /usr/lib/kvorum")
+    host.run(f"apt-get remove -y kvorum; test ! -e /proc/{process}")
+    assert host.run("find /usr/lib -name 'kvorum*'") == ""
     listing = "id kvorum; find /etc/kvorum /var/lib/kvorum -type f -printf '%u %m ' -exec cksum {} ';'"
     before = host.run(listing)
     host.run("apt-get purge -y kvorum")

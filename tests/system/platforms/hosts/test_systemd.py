@@ -68,9 +68,9 @@ def voters(connect):
         return {member.name: member.id for member in retried(client.members.list) if not member.is_learner}
 
 
-def test_the_guide_installs_the_compiled_build_on_the_python_of_debian(hosts):
+def test_the_guide_installs_the_compiled_build_with_its_own_python(hosts):
     assert "Build: compiled" in hosts[0].run("kvorum --version")
-    assert hosts[0].run(f"readlink /proc/{unit(hosts[0], 'MainPID')}/exe") == "/usr/bin/python3.11"
+    assert hosts[0].run(f"readlink /proc/{unit(hosts[0], 'MainPID')}/exe").startswith("/usr/lib/kvorum")
     assert [unit(host, "NRestarts") for host in hosts[:3]] == ["0"] * 3
 
 
