@@ -1,39 +1,36 @@
 # An image with the compiled kvorum, kvorumctl and kvorumutl, also under etcd's names.
 # Build it in the repository's root:
 #   docker build -f deploy/Dockerfile -t kvorum .
+# With --build-context tree=FOLDER, it takes an unpacked archive or dist/server instead of compiling.
 FROM python:3.15-slim AS build
-RUN apt-get update
-RUN apt-get install -y --no-install-recommends gcc libc6-dev make
+RUN apt-get update && apt-get install -y --no-install-recommends make
 WORKDIR /src
-COPY Makefile pyproject.toml README.md LICENSE NOTICE ./
-COPY requirements/run.lock requirements/compile.lock requirements/
-COPY scripts ./scripts
-COPY src ./src
+COPY .python-version Makefile pyproject.toml README.md LICENSE NOTICE ./
+COPY deploy/install-service deploy/kvorum.env deploy/
+COPY deploy/completions deploy/completions
+COPY deploy/systemd deploy/systemd
+COPY requirements requirements
+COPY scripts scripts
+COPY src src
 # The build context has no repository. For `kvorum --version`, add --build-arg COMMIT=$(git rev-parse HEAD).
 ARG COMMIT
 RUN if [ -n "$COMMIT" ]; then echo "$COMMIT" >src/kvorum/commit.txt; fi
-RUN make install INTO=/opt/kvorum
-COPY deploy/debian/copyright ./
-RUN cp NOTICE /opt/kvorum && scripts/package/licenses.sh copyright /opt/kvorum >/opt/kvorum/copyright
-# If the compiler fails, make install continues with the slower build. An image must not.
-RUN /opt/kvorum/bin/kvorum --version | grep -x 'Build: compiled' || { cat dist/compile.log; exit 1; }
-# Some builders round the times of files, after which Python would ignore bytecode that is validated by time.
-RUN /opt/kvorum/bin/python -m compileall -q -f --invalidation-mode checked-hash /opt/kvorum/lib
+RUN make dist/server
 
-FROM python:3.15-slim
-# The base has no bytecode, and a container cannot write any, so each start would compile the standard library.
-RUN python -m compileall -q -f --invalidation-mode checked-hash -x '/(site-packages|tests?|idlelib)/' \
-    /usr/local/lib/python3.15
-COPY --from=build /opt/kvorum /opt/kvorum
+FROM scratch AS tree
+COPY --from=build /src/dist/server /
+
+FROM debian:13-slim
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -r /var/lib/apt/lists/*
 # OpenShift runs a container as a random user in group 0.
 RUN useradd --system --uid 10001 --home-dir /var/lib/kvorum --create-home kvorum \
     && chgrp 0 /var/lib/kvorum && chmod g=u /var/lib/kvorum
-RUN cd /opt/kvorum/bin && mv kvorum etcd && ln -s kvorumctl etcdctl && ln -s kvorumutl etcdutl
-RUN ln -s /opt/kvorum/bin/etcd* /usr/local/bin
-COPY deploy/entrypoint.sh /opt/kvorum/bin/kvorum
-COPY deploy/healthcheck /opt/kvorum/bin/healthcheck
+COPY --from=tree / /opt/kvorum
+RUN cd /usr/local/bin && ln -s /opt/kvorum/bin/kvorum etcd \
+    && for tool in ctl utl; do ln -s /opt/kvorum/bin/kvorum$tool . && ln -s kvorum$tool etcd$tool; done
+COPY deploy/entrypoint.sh /usr/local/bin/kvorum
+COPY deploy/healthcheck /usr/local/bin/healthcheck
 ENV KVORUM_HEALTH_SOCKET=kvorum-health
-ENV PATH=/opt/kvorum/bin:$PATH
 # kubeadm's files belong to root. For its manifest, build with --build-arg RUN_AS=0.
 ARG RUN_AS=10001
 USER $RUN_AS
@@ -46,5 +43,5 @@ EXPOSE 2379 2380
 LABEL org.opencontainers.image.title="Kvorum" \
       org.opencontainers.image.description="An etcd server. Port 2379: clients, without TLS and authentication unless set up; port 2380: other members." \
       org.opencontainers.image.licenses="Apache-2.0"
-HEALTHCHECK --interval=10s --timeout=6s --start-period=30s CMD ["/opt/kvorum/bin/healthcheck"]
+HEALTHCHECK --interval=10s --timeout=6s --start-period=30s CMD ["/usr/local/bin/healthcheck"]
 ENTRYPOINT ["kvorum"]

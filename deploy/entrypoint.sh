@@ -12,7 +12,7 @@ run() {
 
 # etcd's image has no entry point, so its commands begin with a program.
 case ${1-} in
-  etcd | etcdctl | etcdutl | kvorumctl | kvorumutl | /usr/local/bin/etcd* | /opt/kvorum/bin/etcd*) run "$@" ;;
+  etcd | etcdctl | etcdutl | kvorumctl | kvorumutl | /usr/local/bin/etcd*) run "$@" ;;
   kvorum | /*) exec "$@" ;;
 esac
 
@@ -24,4 +24,4 @@ case " $* " in
   *" --data-dir"[=\ ]* | *" -data-dir"[=\ ]*) ;;
   *) export ETCD_DATA_DIR="${ETCD_DATA_DIR:-/var/lib/kvorum/data}" ;;
 esac
-run /opt/kvorum/bin/etcd "$@"
+run /usr/local/bin/etcd "$@"

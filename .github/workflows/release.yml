@@ -57,32 +57,8 @@ jobs:
           name: files-compiled-${{ matrix.runner }}
           path: dist/*.whl
 
-  # A package fits only the release on which it was built.
-  deb:
-    needs: portable
-    strategy:
-      matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
-        system: ["debian:12", "debian:13", "ubuntu:24.04"]
-    runs-on: ${{ matrix.runner }}
-    container: ${{ matrix.system }}
-    timeout-minutes: 60
-    env:
-      DEBIAN_FRONTEND: noninteractive
-    steps:
-      - run: apt-get update && apt-get install -y build-essential debhelper git python3-dev python3-venv
-      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
-        with:
-          fetch-depth: 0 # the version counts the commits
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: make deb
-      - run: apt-get install -y ./dist/kvorum_*.deb && /usr/lib/kvorum/bin/python3 -m kvorum.sim --seeds 0..4
-      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
-        with:
-          name: files-deb-${{ strategy.job-index }}
-          path: dist/*.deb
-
-  image:
+  # The archive, the Debian package and the image have the same tree, which is built once for each architecture.
+  server:
     needs: portable
     strategy:
       matrix:
@@ -95,15 +71,33 @@ jobs:
       ARCHITECTURE: ${{ matrix.architecture }}
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
-      - run: |
-          commit=$(git rev-parse HEAD)
+        with:
+          fetch-depth: 0 # the package's version counts the commits
+      - uses: actions/setup-python@ece7cb06caefa5fff74198d8649806c4678c61a1 # v6.3.0
+        with:
+          python-version: "3.15"
+      - run: make artifacts ARGS='archive deb'
+      - name: Build the image from the archive, and write a key in it
+        run: |
+          mkdir dist/tree
+          tar -xf dist/artifacts/kvorum-*-linux-*.tar.gz -C dist/tree --strip-components=1
           version=$(sed -n 's/^appVersion: //p' deploy/helm/Chart.yaml)
-          docker build -f deploy/Dockerfile -t "kvorum:$ARCHITECTURE" --build-arg COMMIT="$commit" \
-            --label org.opencontainers.image.version="$version" --label org.opencontainers.image.revision="$commit" \
+          docker build -f deploy/Dockerfile -t "kvorum:$ARCHITECTURE" --build-context tree=dist/tree \
+            --label org.opencontainers.image.version="$version" --label org.opencontainers.image.revision="$(git rev-parse HEAD)" \
             --label org.opencontainers.image.source="$KVORUM_REPOSITORY_URL" .
           docker run -d --name member "kvorum:$ARCHITECTURE"
           docker exec member kvorumctl --dial-timeout=60s --command-timeout=60s put colour green
           docker save -o "$ARCHITECTURE.tar" "kvorum:$ARCHITECTURE"
+      - name: Install the package, and write a key with its service
+        run: |
+          sudo apt-get install -y ./dist/artifacts/kvorum_*.deb
+          sudo systemctl start kvorum
+          kvorumctl put colour green
+          /usr/lib/kvorum/bin/python3 -I -m kvorum.sim --seeds 0..4
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
+        with:
+          name: files-server-${{ matrix.architecture }}
+          path: dist/artifacts/kvorum*
       - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: image-${{ matrix.architecture }}
@@ -111,7 +105,7 @@ jobs:
 
   draft:
     if: github.event_name == 'push'
-    needs: [compiled, deb, image]
+    needs: [compiled, server]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
@@ -143,7 +137,7 @@ jobs:
           path: files
           merge-multiple: true
       # The action fails if dist has any other file.
-      - run: mkdir dist && mv files/*.whl files/*.tar.gz dist
+      - run: mkdir dist && mv files/*.whl "files/kvorum-${GITHUB_REF_NAME#v}.tar.gz" dist
       - uses: pypa/gh-action-pypi-publish@release/v1
 
   registry:

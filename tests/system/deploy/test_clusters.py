@@ -28,7 +28,7 @@ def container(network, name):
             source, target = rest.split()
             copied = Path(shutil.copy(ROOT / source, machine.moved(target)))
             copied.write_text(machine.moved(copied.read_text()))
-        elif word == "RUN" and not rest.startswith(("useradd", "python")):
+        elif word == "RUN" and not rest.startswith(("useradd", "apt-get")):
             machine.run("sh", "-ec", rest)
         elif word == "ENV":
             pairs = Template(rest).substitute(machine.environment).split()

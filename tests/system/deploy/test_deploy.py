@@ -1,10 +1,7 @@
 """What is in deploy/ parses, agrees with itself, and builds. ``test_clusters.py`` runs it."""
 
 import configparser
-import json
-import os
 import re
-import shutil
 import socket
 import subprocess
 import sys
@@ -16,71 +13,7 @@ from kvorum.config.sources import load
 from kvorum.telemetry.logging import Logger
 from tests.support.ports import free_port
 from tests.support.process import clean_environment
-from tests.support.waiting import wait_until
 from tests.system.deploy.files import DEPLOY, ROOT, documents, instructions, with_tls
-
-
-def copy(source: Path, target: Path) -> None:
-    """Docker's COPY: a file into a directory, or what is in a directory into another one."""
-    if source.is_dir():
-        shutil.copytree(source, target, ignore=shutil.ignore_patterns("__pycache__"))
-    else:
-        target.mkdir(exist_ok=True)
-        shutil.copy(source, target)
-
-
-@pytest.mark.slow
-def test_the_steps_of_the_image(tmp_path: Path) -> None:
-    """Run in a directory instead of an image, and without its compiler."""
-    steps = instructions()
-    assert [word for word, _ in steps].count("FROM") == 2
-    build = tmp_path / "src"
-    build.mkdir()
-    place = tmp_path / "opt" / "kvorum"
-    for word, argument in steps[: [at for at, step in enumerate(steps) if step[0] == "FROM"][1]]:
-        if word == "COPY":
-            *sources, target = argument.split()
-            for source in sources:
-                copy(ROOT / source, build / target)
-        elif word == "RUN":
-            command = argument.replace("/opt/kvorum", str(place))
-            if not command.startswith("apt-get"):
-                variables = clean_environment({"PYTHON": sys.executable, "CC": "no-compiler"})
-                step = subprocess.run(["sh", "-c", command], cwd=build, env=variables, check=False)
-                assert step.returncode == ("Build: compiled" in command), "only the check of the build fails"
-    entry = json.loads(dict(steps)["ENTRYPOINT"])
-    client = free_port()
-    flags = [f"--{kind}-client-urls=http://127.0.0.1:{client}" for kind in ("listen", "advertise")]
-    peer = f"http://127.0.0.1:{free_port()}"
-    extra = [
-        f"--listen-peer-urls={peer}",
-        f"--initial-advertise-peer-urls={peer}",
-        f"--initial-cluster=default={peer}",
-    ]
-    data = tmp_path / "data"
-    path = f"{place / 'bin'}{os.pathsep}{os.environ['PATH']}"
-    environment = clean_environment({"PATH": path, "ETCD_DATA_DIR": str(data)})
-    program = str(place / "bin" / entry[0])
-    with subprocess.Popen(
-        [program, *flags, *extra], env=environment, cwd=tmp_path, stderr=subprocess.DEVNULL
-    ) as member:
-        try:
-            probe = [str(place / "bin" / "kvorumctl"), "endpoint", "health"]
-            wait_until(
-                lambda: subprocess.run(
-                    probe, env=environment | {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{client}"},
-                    capture_output=True, check=False,
-                ).returncode == 0,
-                "a healthy member",
-            )  # fmt: skip
-            where = subprocess.run(
-                [str(place / "bin" / "python"), "-c", "import kvorum; print(kvorum.__file__)"],
-                env=environment, cwd=tmp_path, capture_output=True, text=True, check=True,
-            )  # fmt: skip
-            assert str(place) in where.stdout, "the image's own copy runs"
-        finally:
-            member.terminate()
-    assert (data / "member").is_dir()
 
 
 def test_the_build_context_has_only_what_the_image_copies() -> None:

@@ -130,7 +130,7 @@ def test_sigterm_ends_the_imports(supervise, tmp_path, command):
 
 def test_the_entry_point_keeps_a_sigterm_until_python_has_started(supervise, tmp_path):
     paused, script = pausing(tmp_path, "sitecustomize"), (DEPLOY / "entrypoint.sh").read_text()
-    script = script.replace("/opt/kvorum/bin/etcd", str(BIN / "kvorum"))
+    script = script.replace("run /usr/local/bin/etcd", "run " + str(BIN / "kvorum"))
     server = supervise(["sh", "-c", script, "kvorum", "--version"], PYTHONPATH=str(tmp_path))
     wait_until(paused.exists, "Python's start", 60)
     server.send()
