@@ -104,7 +104,7 @@ add_shared_files() {
     "$tree/bin/$command" completion zsh >"$share/zsh/vendor-completions/_$command"
   done
   "$tree/bin/python3" -I scripts/pages/man_pages.py "$share/man/man1"
-  if [[ -e deploy/install-service ]]; then install deploy/install-service "$tree"; fi
+  install deploy/install-service "$tree"
 }
 
 tool conda_packages.py install "$tools" "$tools"
