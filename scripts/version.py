@@ -20,8 +20,9 @@ CHART = "deploy/helm/Chart.yaml"
 DIGESTS = "tests/guards/released_digests.txt"
 SOURCE = (
     "src/kvorum/**/*", "deploy/**/*", "LICENSE", "NOTICE", "Makefile", "pyproject.toml",
-    "requirements/compile.lock", "requirements/run.lock", "requirements/server.lock", "requirements/wheels.lock",
-    "requirements/conda-*", "scripts/package/**/*", "scripts/environment.sh", "scripts/pages/man_pages.py",
+    "requirements/compile.lock", "requirements/run.lock", "requirements/server.lock", "requirements/conda-*",
+    "requirements/wheels.lock", "scripts/package/**/*", "scripts/environment.sh",
+    "scripts/pages/man_pages.py",
 )  # fmt: skip
 """The files that decide what a user installs."""
 NOT_SOURCE = re.compile(r"/__pycache__/|/\.|(~|\.orig|\.pyc|\.so|/commit\.txt)$")
