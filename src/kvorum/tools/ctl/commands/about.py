@@ -4,10 +4,10 @@ import os
 
 from kvorum import ETCD_VERSION, __version__
 from kvorum.tools.cli.completion import script
-from kvorum.tools.cli.help import flags_help
 from kvorum.tools.cli.tool import program_name
 from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import NAMES, global_options
+lazy from kvorum.tools.cli.help import flags_help
 lazy from kvorum.tools.ctl.commands.keys import Params, Words
 
 
