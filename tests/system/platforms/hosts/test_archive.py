@@ -26,7 +26,7 @@ from tests.system.docs.test_wheels import run
 from tests.system.platforms.hosts import build
 
 HOME = "/srv/my servers/kvorum"
-NOBODY = 65534
+USER_ID = 65534
 DEBIAN_CAS, RHEL_CAS = (
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -38,7 +38,13 @@ _ENTER = f"""
     mount --bind -o ro "$root/srv" "$root/srv"
     mount --bind "$shared/etc/ssl" "$root/etc/ssl"; mount --bind "$shared/etc/pki" "$root/etc/pki"
     (umask 022; mkdir -p "$root$shared"); mount --bind "$shared" "$root$shared"
-    exec unshare --root="$root" --wd="$shared" --setgid={NOBODY} --setuid={NOBODY} env "$@"
+    exec unshare --root="$root" --wd="$shared" --setgid={USER_ID} --setuid={USER_ID} env "$@"
+"""
+_CONNECT = """
+import http.client, ssl, sys
+context = ssl.create_default_context()
+context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the certificates of the tests have no key identifiers
+http.client.HTTPSConnection("127.0.0.1", int(sys.argv[1]), context=context).connect()
 """
 
 
@@ -99,7 +105,7 @@ def machine(root, tmp_path, monkeypatch):
         monkeypatch.delenv(name, raising=False)
     for folder in ("etc/ssl", "etc/pki"):
         (tmp_path / folder).mkdir(parents=True)
-    os.chown(tmp_path, NOBODY, NOBODY)
+    os.chown(tmp_path, USER_ID, USER_ID)
     return Machine(root, tmp_path)
 
 
@@ -196,8 +202,7 @@ def test_tls_and_an_encrypted_archive_in_s3_use_the_machines_cas(machine, monkey
         else:
             run("install", "-D", authority.path, f"{machine.shared}{place}")
         run("chmod", "-R", "a+rX", machine.shared)
-        program = f"import http.client as c; c.HTTPSConnection('127.0.0.1', {s3.server_port}).connect()"
-        machine.run("python3", "-Ic", program)
+        machine.run("python3", "-Ic", _CONNECT, s3.server_port)
 
         flags = archiving(URL, f"--archive-recipient={key.to_public()}")
         flags += [f"--cert-file={pair.cert}", f"--key-file={pair.key}"]
