@@ -24,7 +24,7 @@ def _position(path: Path) -> tuple[bool, str]:
 
 def _without_builder(entry: tarfile.TarInfo) -> tarfile.TarInfo:
     time = int(os.environ.get("SOURCE_DATE_EPOCH") or entry.mtime)
-    return entry.replace(uid=0, gid=0, uname="root", gname="root", mtime=time)
+    return entry.replace(uid=0, gid=0, uname="root", gname="root", mtime=time, deep=False)
 
 
 def main(tree: Path, directory: Path) -> None:
