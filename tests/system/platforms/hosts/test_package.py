@@ -99,7 +99,7 @@ def test_the_lintian_of_the_release_finds_nothing(boot, package):
 def test_an_installation_is_complete_and_starts_nothing(boot, package):
     host = boot()
     assert "Warning" not in host.install(package)
-    assert host.run("command -v cc gcc pip pip3 python3; true") == ""
+    host.run("! command -v cc gcc pip pip3 python3")
     for name in ("kvorum", "kvorum-grpc-proxy"):
         assert unit(host, "ActiveState", "UnitFileState", of=name) == ["inactive", "disabled"]
     assert host.run(f"id -u kvorum; stat -c '%a %U:%G' {SETTINGS}") == "479\n640 root:kvorum"
