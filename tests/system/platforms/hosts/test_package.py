@@ -69,10 +69,10 @@ def start(host):
 
 
 def unpack(host, package):
-    """Put the package's tree into /home/ada/kvorum, as a user with a strict umask unpacks the archive."""
+    """Put the package's tree into ~ada/kvorum, as a user with a strict umask unpacks the archive."""
     shutil.copy(package, host.root / "srv/kvorum.deb")
     host.run("""
-        useradd --create-home ada; cd /home/ada; dpkg-deb --extract /srv/kvorum.deb .; mv usr/lib/kvorum .
+        useradd --create-home ada; cd ~ada; dpkg-deb --extract /srv/kvorum.deb .; mv usr/lib/kvorum .
         chown -R ada: .; chmod -R go= .
     """)
 
@@ -200,7 +200,7 @@ def test_an_upgrade_leaves_the_running_member_and_its_settings(boot, package, tm
 def test_a_move_from_the_archive_as_the_manual_describes_it(boot, package):
     host = boot()
     unpack(host, package)
-    host.run("/home/ada/kvorum/install-service; usermod --uid 480 kvorum")
+    host.run("~ada/kvorum/install-service; usermod --uid 480 kvorum")
     settings, before = start(host), unit(host, "MainPID", "UnitFileState")
     host.install(package)
     host.run("apt-get purge -y kvorum")  # the member is not the package's yet

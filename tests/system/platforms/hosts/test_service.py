@@ -19,10 +19,11 @@ from tests.system.platforms.hosts.test_package import (
     unpack,
 )
 
-INSTALL = "/home/ada/kvorum/install-service"
+INSTALL = "~ada/kvorum/install-service"
+ARCHIVE = "/var/lib/kvorum/archive"
 STATE = "MainPID", "ActiveState", "UnitFileState"
 _BUSY = (
-    "ETCD_SNAPSHOT_COUNT=5 ETCD_SNAPSHOT_CATCHUP_ENTRIES=2 ETCD_ARCHIVE_URL=file:///var/lib/kvorum/archive"
+    f"ETCD_SNAPSHOT_COUNT=5 ETCD_SNAPSHOT_CATCHUP_ENTRIES=2 ETCD_ARCHIVE_URL=file://{ARCHIVE}"
     " ETCD_ARCHIVE_SNAPSHOT_INTERVAL=10s"
 )
 # Nothing in the copy that a running member has of its own modules could replace Python's library.
@@ -65,25 +66,25 @@ def start_busy(host):
 
 def use_everything(host):
     """Make the member import its late modules, and start each kind of child process."""
-    host.run("rm -r /var/lib/kvorum/archive/*")
+    host.run(f"rm -r {ARCHIVE}/*")
     for command in ("snapshot save /tmp/saved.db", "defrag", "scrub", "user add $RANDOM:lovelace"):
         host.run(f"{CTL} {command}")
     request = r"GET /console/ HTTP/1.1\r\nHost: localhost:2379\r\nConnection: close\r\n\r\n"
     assert "app.js" in host.run(f"exec 3<>/dev/tcp/127.0.0.1/2379; printf '{request}' >&3; cat <&3")
     host.run(_PEER)
-    host.run("until kvorumutl archive verify --restore file:///var/lib/kvorum/archive; do sleep 1; done")
+    host.run(f"until kvorumutl archive verify --restore file://{ARCHIVE}; do sleep 1; done")
     log = host.run("journalctl -u kvorum -o cat")
     assert [word for word in ("Traceback", "ImportError", "ModuleNotFound") if word in log] == []
 
 
 def test_the_archive_installs_a_service_with_one_command(host, package):
     unpack(host, package)
-    host.run("mkdir /home/ada/kvorum/default.etcd")
+    host.run("mkdir ~ada/kvorum/default.etcd")
     assert "only root" in host.run(f"runuser -u ada {INSTALL} || echo")
     name = "kvorum-VERSION-linux-ARCH"
-    host.run(f"cd /home/ada; mv kvorum {name}; tar -cf /srv/{name}.tar.gz {name}")
+    host.run(f"cd ~ada; mv kvorum {name}; tar -cf /srv/{name}.tar.gz {name}")
     assert "Warning" not in host.run(f"cd /srv; umask 077; {from_manual('install-service')}")
-    host.run("rm -r /home/ada /srv/*")
+    host.run("rm -r ~ada /srv/*")
     assert unit(host, "ActiveState", "UnitFileState") == ["inactive", "disabled"]
     assert host.run(f"id -u kvorum; stat -c '%a %U:%G' {SETTINGS}") == "479\n640 root:kvorum"
     assert host.run("find /opt/kvorum ! -user root -o -name default.etcd -o ! -type l -perm /022") == ""
