@@ -22,10 +22,10 @@ from kvorum.runtime.helpers import process
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED, NICENESS
 from kvorum.runtime.scheduler import Lane, scheduler_of
 from kvorum.runtime.timers import Timers, pause
+from kvorum.server.crashes import explained
 from kvorum.server.maintenance.precedence import Hold, Precedence
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.errors import BackendError, fault_in
-from kvorum.storage.mvcc.lmdb.crash import explained
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.maintenance.defragment import (
     AT_ONCE,

@@ -38,9 +38,9 @@ from kvorum.runtime.helpers.child import DATABASE_DAMAGED, DATABASE_REPLACED, ST
 from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.table_check import check_tables
+from kvorum.server.crashes import explained
 from kvorum.server.snapshots.local import LoadedState
 from kvorum.storage.mvcc.errors import BackendError, fault_in
-from kvorum.storage.mvcc.lmdb.crash import explained
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.maintenance.install import PreparedStore, prepare

@@ -36,7 +36,7 @@ from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import NONE, ConfState, Entry, HardState
 from kvorum.runtime.helpers import process
 from kvorum.server.checks.replay import Replica
-from kvorum.storage.mvcc.lmdb.crash import explained
+from kvorum.server.crashes import explained
 from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity
 from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.store import Store

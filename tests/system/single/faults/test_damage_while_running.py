@@ -12,8 +12,8 @@ import pytest
 
 from kvorum.runtime.helpers import process
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED
+from kvorum.server.crashes import explained
 from kvorum.storage.damage import REMEDY
-from kvorum.storage.mvcc.lmdb.crash import explained
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.revision import revision
 from kvorum.storage.mvcc.store import Store
