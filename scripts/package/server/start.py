@@ -1,8 +1,12 @@
 """Runs a command of Kvorum for its launcher in bin. Usage: start.py MODULE COMMAND ARGUMENTS..."""
 
+import fcntl
 import os
 import sys
 
+# An installation deletes no release whose lock is held, because a command imports modules as long as it runs.
+if os.path.exists(lock := os.path.join(sys.prefix, "running.lock")):
+    fcntl.flock(os.open(lock, os.O_RDONLY), fcntl.LOCK_SH)
 module = sys.argv[1]
 del sys.argv[:2]
 try:  # pgrep, top and the journal show this name, which would be "python3"

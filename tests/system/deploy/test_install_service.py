@@ -48,6 +48,20 @@ def test_only_the_last_two_releases_and_those_in_use_are_kept(install, home):
     assert output(home) == "5"
 
 
+def test_a_release_that_is_installed_again_from_its_own_folder_stays(install, home):
+    for number in (1, 2):
+        install(f"echo {number}").check_returncode()
+    (first,) = (folder for folder in home.glob("releases/*") if output(folder) == "1")
+    subprocess.run([first / "install-service", "--into", home], check=True, capture_output=True)
+    assert output(home) == "1"
+
+
+def test_an_interrupted_installation_leaves_no_copy(install, home):
+    install("echo 1").check_returncode()
+    assert install("kill -TERM $PPID").returncode == 1
+    assert [output(home), *map(output, home.glob("releases/*"))] == ["1", "1"]
+
+
 def test_a_build_that_does_not_run_replaces_nothing(install, home):
     install("echo 1").check_returncode()
     failed = install("exit 126")

@@ -115,6 +115,18 @@ def test_a_member_outlives_upgrades_of_the_archive_to_another_python(host, packa
     assert len(host.run("ls /opt/kvorum/releases").split()) == 2
 
 
+def test_a_watch_outlives_the_release_of_its_member(host, package):
+    unpack(host, package)
+    host.run(f"""
+        see() {{ until grep $1 /srv/seen; do systemctl is-active watch; kvorumctl put key $1; done; }}
+        {INSTALL}; systemctl start kvorum
+        systemd-run --unit=watch -p StandardOutput=file:/srv/seen /usr/local/bin/kvorumctl watch key
+        see first
+        {INSTALL}; systemctl restart kvorum; {INSTALL}; {INSTALL}
+        see later
+    """)
+
+
 def test_a_member_outlives_upgrades_of_the_package_to_another_python(host, package, tmp_path):
     host.install(package)
     before = start_busy(host)
