@@ -2,7 +2,8 @@
 
 import base64
 import codecs
-import os
+import sys
+import tempfile
 import textwrap
 
 import pytest
@@ -40,8 +41,10 @@ FORMS = {
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.long
 def test_saved_files_load(form, in_memory, tmp_path, monkeypatch):
-    if not in_memory:
-        monkeypatch.delattr(os, "memfd_create", raising=False)
+    if in_memory:
+        monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))  # no key may reach a disk
+    else:
+        monkeypatch.setattr(sys, "platform", "darwin")
     authority = Authority(tmp_path)
     middle = Authority(tmp_path, "middle", authority)
     pair = middle.issue("own")

@@ -13,6 +13,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, NamedTuple, final
 
+from kvorum.runtime.system.memory_file import memory_file
+
 _BLOCK: Final = re.compile(
     rb"(?:^|(?<=-----))[ \t]*-----BEGIN ([A-Z0-9 #]+)-----(?>(.*?)-----)END \1-----",
     re.MULTILINE | re.DOTALL,
@@ -82,11 +84,10 @@ def as_file(data: bytes) -> Iterator[str]:
     """
     with ExitStack() as stack:
         path = ""
-        if create := getattr(os, "memfd_create", None):
-            with suppress(OSError):
-                descriptor = create("pem")
-                stack.callback(os.close, descriptor)
-                path = f"/proc/self/fd/{descriptor}"
+        with suppress(OSError):
+            descriptor = memory_file("pem")
+            stack.callback(os.close, descriptor)
+            path = f"/proc/self/fd/{descriptor}"
         if not os.path.exists(path):
             path = os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), "pem")
         with open(path, "wb") as file:

@@ -9,7 +9,7 @@ A child process runs this module before it can import anything of Kvorum, so the
 standard library at once. Python itself and its standard library are not kept.
 
 A server with its own Python needs no copy. ``deploy/install-service`` gives each of its releases a folder
-that never changes, and deletes it only when no process holds the lock that ``keep`` takes.
+that never changes, and deletes it only when no command holds its ``running.lock``.
 """
 
 import marshal
@@ -21,13 +21,13 @@ from contextlib import ExitStack, suppress
 from importlib import machinery, util
 from types import ModuleType
 from typing import IO, Any, Final, final
-lazy import fcntl
 lazy import tempfile
 lazy from glob import escape, glob
 lazy from importlib.metadata import PathDistribution
 lazy from pathlib import Path
 
 lazy from kvorum.runtime.system.interpreter import is_frozen, module_command, options
+lazy from kvorum.runtime.system.memory_file import memory_file
 
 PACKAGES: Final = (
     "kvorum", "kvorum__mypyc", "bcrypt", "crc32c", "google._upb", "google.protobuf", "hpack", "httptools",
@@ -161,10 +161,9 @@ def keep(warn: Callable[..., None] = lambda *_, **__: None) -> None:
     """Keep the files of this release, unless that is done. ``warn`` logs a failure."""
     if _kept or sys.platform == "win32" or is_frozen() or not os.path.isfile(__file__):
         return
+    if os.path.exists(os.path.join(sys.prefix, "running.lock")):
+        return
     try:
-        if os.path.exists(lock := os.path.join(sys.prefix, "running.lock")):
-            fcntl.flock(os.open(lock, os.O_RDONLY), fcntl.LOCK_SH)  # held until the process ends
-            return
         try:
             _use(_copy(in_memory=False))
         except OSError:  # the temporary directory is read-only or full
@@ -217,8 +216,8 @@ def _copy(*, in_memory: bool) -> _Release:
 
 
 def _unnamed_file(*, in_memory: bool) -> IO[bytes]:
-    if in_memory and (create := getattr(os, "memfd_create", None)):
-        return open(create("kvorum-release"), "wb", _BUFFER_BYTES)
+    if in_memory and sys.platform == "linux":
+        return open(memory_file("kvorum-release"), "wb", _BUFFER_BYTES)
     # Without ``dir``, tempfile would remember its choice, also for forks that have another environment.
     return tempfile.TemporaryFile("wb", _BUFFER_BYTES, dir=os.environ.get("TMPDIR") or "/tmp")  # noqa: S108
 
