@@ -6,7 +6,7 @@ short rounds, so that a change of the machine's speed affects all of them alike.
 The member runs with ``--unsafe-no-fsync``, so that the disk does not hide the differences between the
 clients. python-etcd3 0.12 runs with the current grpcio and the current, compiled protobuf, for which the
 benchmark regenerates its message classes. As released, the library needs protobuf 3.20, which is pure Python
-on Python 3.11 and newer. The last row starts a new process each time, with cached bytecode, and does not
+on Python 3.15. The last row starts a new process each time, with cached bytecode, and does not
 count the start of Python itself.
 
 With ``--asyncio``, it compares ``AsyncClient`` with aetcd instead, both on asyncio's own event loop.

@@ -16,6 +16,9 @@ from kvorum.embed.failures import Failures, died
 from kvorum.embed.log import RunLog
 from kvorum.member.process.fork_client import Starter
 lazy from kvorum.embed.leftovers import remove_leftovers
+lazy from kvorum.server.crashes import CRASHES
+lazy from kvorum.storage.layout import DATABASE_FILE, MEMBER
+lazy from kvorum.storage.mvcc.lmdb.walk import proven_damage
 
 STOP_SECONDS: Final = 20.0
 
@@ -195,6 +198,8 @@ class Run:
         self._ready.clear()
         if not (self.is_end_wanted or self._parent.is_closed):
             reason = "the process that starts members was killed" if self.process.is_orphan else ""
+            if status < 0 and status in CRASHES:
+                reason = str(proven_damage(os.path.join(self._data_dir, MEMBER, "snap", DATABASE_FILE)) or "")
             error = died(name, status, reason or self.log.last_words)
             failures.report(error, is_raised=self.is_awaited and not self.endpoints)
 

@@ -3,7 +3,8 @@
 The walk before a file is opened cannot prevent a later truncation, or a page that fails under the memory map.
 LMDB then causes SIGBUS, SIGSEGV or SIGABRT. No Python code may run in a handler of these signals, because the
 interrupted thread can hold any lock, so that the process would hang instead of ending. Another process
-therefore walks the file: the parent of a child process, and for a member its own next start.
+therefore walks the file: the parent of a child process or of an embedded member, and otherwise the
+member's next start.
 """
 
 import asyncio
@@ -14,11 +15,12 @@ from kvorum.runtime.helpers.child import DATABASE_DAMAGED
 from kvorum.runtime.helpers.process import ProcessResult
 from kvorum.storage.mvcc.lmdb.walk import proven_damage
 
-_CRASHES: Final = (-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT)
+CRASHES: Final = (-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT)
+"""The exit statuses that damage can cause."""
 
 
 async def explained(done: ProcessResult, path: str) -> ProcessResult:
     """Return the result of a child that has read a database. A crash counts as damage only with evidence."""
-    if done.code in _CRASHES and (damage := await asyncio.to_thread(proven_damage, path)):
+    if done.code in CRASHES and (damage := await asyncio.to_thread(proven_damage, path)):
         return done._replace(code=DATABASE_DAMAGED, error=str(damage))
     return done

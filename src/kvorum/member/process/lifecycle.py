@@ -73,7 +73,7 @@ def run(config: Config, log: Logger, ready: Callable[[Config], None] | None = No
     failpoints_at = os.environ.get("GOFAIL_HTTP", "")
     if failpoints_at:
         gofail.serve(failpoints_at)
-    faulthandler.enable()  # it prints the stacks without running Python code (``server/crashes.py``)
+    faulthandler.enable(c_stack=False)  # it runs no Python code, and takes no lock (``server/crashes.py``)
     sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
     keep_collections_short()
     callers = [] if ready is None else [ready]

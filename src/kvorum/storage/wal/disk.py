@@ -10,7 +10,8 @@ from a busy event loop, so one call means one wait less. Measured with 320-byte 
 file on ext4, p50 of write plus sync: two calls 72-115 µs, ``RWF_DSYNC`` 91-117 µs, ``O_DSYNC`` 72-101 µs (no
 significant difference: the disk determines the time). From the event loop through a thread and back: two
 calls 126-141 µs, one call 112-133 µs. ``O_DSYNC`` would make unsynced writes through the same file handle
-impossible (``--unsafe-no-fsync``).
+impossible (``--unsafe-no-fsync``). A Python that was built for glibc 2.17, as that of a server is, lacks
+``RWF_DSYNC`` and makes two calls.
 
 **Preallocation by fallocate, without writing zeros.** If zeros are written in advance, the disk need not
 convert unwritten extents later. At 320 bytes no difference could be measured; at 8 KiB it was 90-100 against

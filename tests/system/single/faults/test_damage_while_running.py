@@ -10,6 +10,7 @@ from pathlib import Path
 import grpc
 import pytest
 
+from kvorum import embed
 from kvorum.runtime.helpers import process
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED
 from kvorum.server.crashes import explained
@@ -54,6 +55,17 @@ def test_a_member_whose_database_is_emptied_under_it_returns_with_its_log(kvorum
         client.get(b"large")
     assert kvorum.wait_exit() != 0
     assert connect(kvorum.start()).get(b"large") == LARGE
+
+
+def test_the_program_of_an_embedded_member_learns_of_the_truncation(tmp_path: Path) -> None:
+    member = embed.Member(data_dir=tmp_path / "data")
+    with closing(member.start()), Client(member.endpoint.removeprefix("http://")) as client:
+        client.put(b"large", LARGE)
+        client.compact(2, physical=True)
+        os.truncate(tmp_path / "data/member/snap/db", 100 * PAGE)
+        with pytest.raises(grpc.RpcError):
+            client.get(b"large")
+        assert "is damaged: it is truncated" in str(member.wait_failure())
 
 
 def test_a_defragmentation_reports_a_damaged_page(kvorum: Member, connect) -> None:
