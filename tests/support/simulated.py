@@ -34,7 +34,9 @@ def simulate(
     """
     errors: list[BaseException] = []
     loop = SimulatedLoop(errors.append)
-    profile = StormProfile(members=members, snapshot_count=1000, clock_drift=0.0, streams=streams, **more)
+    profile = StormProfile(
+        members=members, clock_drift=0.0, streams=streams, **{"snapshot_count": 1000, **more}
+    )
     cluster = StormCluster(profile, random.Random(seed), str(directory), loop)
 
     async def run() -> None:

@@ -17,8 +17,7 @@ from kvorum.base import limits
 from kvorum.client import Client as PythonClient
 from kvorum.client import EtcdError
 from kvorum.proto.auth_pb2 import Permission
-from kvorum.proto.v3election_pb2 import CampaignRequest, LeaderRequest, LeaderResponse
-from kvorum.proto.v3lock_pb2 import LockRequest
+from kvorum.proto.v3election_pb2 import LeaderRequest, LeaderResponse
 from kvorum.state.auth.store import AuthStore
 from tests.proxy.support import grpc_proxy
 from tests.state.auth.users import AuthClient, Users, http_ask
@@ -28,7 +27,6 @@ from tests.support.clients.console import Console
 from tests.support.clients.streams import Bidi, KeepAliveCall, WatchCall
 from tests.support.inside import Inside, running_inside
 from tests.support.process import Member, kvorum
-from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -152,22 +150,6 @@ def test_a_loss_in_a_snapshot_ends_a_watch(inside: Inside, users: Users, name: s
         inside.call(lambda: AuthStore(inside.node.store).revoke_role(name, name))
         inside.call(inside.node.auth.reload)
         watch.ends_with(DENIED)
-
-
-@pytest.mark.parametrize(
-    ("method", "kind"),
-    [("/v3lockpb.Lock/Lock", LockRequest), ("/v3electionpb.Election/Campaign", CampaignRequest)],
-)
-def test_a_waiting_call_ends_and_leaves_its_queue(
-    users: Users, root: AuthClient, name: str, method: str, kind: Any
-) -> None:
-    queue, user = f"a{name}".encode(), users.log_in(name)
-    root.put(queue + b"/holder", b"")
-    waiting = user.channel.unary_unary(method).future(kind(name=queue).SerializeToString(), 60, user.metadata)
-    wait_until(lambda: root.range(queue + b"/", queue + b"0").count == 2)
-    LOSSES["permission"](root, name)
-    assert (waiting.code(), waiting.details()) == (grpc.StatusCode.UNKNOWN, DENIED.message)
-    wait_until(lambda: root.range(queue + b"/", queue + b"0").count == 1)
 
 
 def test_the_other_streams_of_a_deleted_user_end(

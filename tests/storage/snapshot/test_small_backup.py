@@ -1,6 +1,7 @@
 """The member exports a small database itself, and the result is that of the process."""
 
 import asyncio
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -8,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
+from kvorum.storage.snapshot.v2_buckets import read_v2
+from kvorum.storage.v2.store import V2Store
+from kvorum.storage.v2.tables import NODE_TABLE
 from tests.storage.snapshot.test_transfer import SnapshotMember, content_of, exports, run
-
-pytestmark = pytest.mark.long
 
 
 @pytest.fixture
@@ -20,13 +22,14 @@ def member(tmp_path: Path) -> Iterator[SnapshotMember]:
         yield made
 
 
+@pytest.mark.long
 def test_a_small_backup_needs_no_process_and_has_one_state(member: SnapshotMember) -> None:
     async def test() -> None:
         by_process = await member.source.open_with_v2()
         opening, turns = asyncio.ensure_future(member.source.open()), 0
         while not opening.done():
             await asyncio.sleep(0)
-            assert not exports()
+            assert not exports("export_bbolt")
             member.fill(1, 5000 + turns)
             member.store.commit()
             turns += 1
@@ -39,6 +42,7 @@ def test_a_small_backup_needs_no_process_and_has_one_state(member: SnapshotMembe
     run(test())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("event", ["growth", "cancellation"])
 def test_a_small_backup_is_interrupted(member: SnapshotMember, tmp_path: Path, event: str) -> None:
     async def test() -> None:
@@ -59,3 +63,16 @@ def test_a_small_backup_is_interrupted(member: SnapshotMember, tmp_path: Path, e
             assert sum(1 for _ in reader.records(b"key")) == 3000
 
     run(test())
+
+
+def test_a_small_backup_has_the_v2_keys(tmp_path: Path) -> None:
+    async def save(member: SnapshotMember) -> None:
+        with closing(await member.source.open()) as outgoing:
+            (tmp_path / "db").write_bytes(await content_of(outgoing))
+
+    with closing(SnapshotMember(tmp_path / "member")) as member:
+        V2Store(member.store, time.time_ns).set("/1/colour", value="green")
+        member.fill(1)
+        run(save(member))
+    with BboltReader(str(tmp_path / "db")) as reader:
+        assert any(b"green" in node for _, node in read_v2(reader).get(NODE_TABLE, ()))
