@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from kvorum.client import AsyncClient, Client, DeadlineExceededError, EtcdError, prefix, span
-from kvorum.client.watching.start import _WARNED, STARTING
+from kvorum.client.transport.watch_start import _WARNED, STARTING
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.asynchronous import SECONDS, with_clients
 from tests.client.scripted import Served, serving

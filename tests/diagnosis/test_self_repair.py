@@ -9,7 +9,7 @@ from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.doctor.reach import Reach
-from kvorum.diagnosis.repair_status import Sighting
+from kvorum.diagnosis.doctor.repair_status import Sighting
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import Conclusion, CurrentProblem, KnownMember, RepairStatus
 from tests.diagnosis.test_doctor import NOW, STATUS, member

@@ -110,7 +110,7 @@ ONLY_IN: Final = (
             "net/tls/",
             "embed/",
             "client/interruptions/",
-            "client/watching/start.py",
+            "client/transport/watch_start.py",
         ),
         "the order of such a set depends on memory addresses, so that a simulated run cannot be repeated; use"
         " a dict with the value None",

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple, final
 
 from kvorum.base.host_port import split_host_port
-from kvorum.client.transport.hidden import hidden_urls
+from kvorum.client.hidden import hidden_urls
 
 DEFAULT_PORT = 2379
 _USE_NAMESPACE: Final = "To keep all keys below a prefix, pass namespace= to kvorum.client.Client"

@@ -13,13 +13,13 @@ from typing import Final, Literal, SupportsIndex, final
 from kvorum.client import limits
 from kvorum.client.errors import AuthenticationError, EtcdError, UnavailableError, error_of
 from kvorum.client.expiry import Ttl, grant
+from kvorum.client.hidden import hidden, hidden_urls
 from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.keys import Keys, key_range
+from kvorum.client.member_errors import is_lasting
 from kvorum.client.mistakes import check_bounded, check_not_negative
 from kvorum.client.operations import one_of
 from kvorum.client.transport.deadlines import retry_seconds
-from kvorum.client.transport.hidden import hidden, hidden_urls
-from kvorum.client.transport.member_errors import is_lasting
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import auth_pb2
 from kvorum.proto import rpc_pb2 as pb

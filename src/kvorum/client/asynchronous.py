@@ -14,6 +14,7 @@ from kvorum.client import limits
 from kvorum.client.address import parse_endpoints
 from kvorum.client.admin import AsyncLeases, AsyncMaintenance, AsyncMembers, AsyncRoles, AsyncUsers
 from kvorum.client.expiry import Seconds, Ttl, put_expiring, seconds_of
+from kvorum.client.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import EVERYTHING, KeyRange, Keys, Text, encode, key_range
 from kvorum.client.lease import AsyncLease
@@ -29,6 +30,7 @@ from kvorum.client.mistakes import (
 from kvorum.client.operations import Comparison, Get, LowerBoundError, Operation, SortBy, Txn
 from kvorum.client.recipes.barrier import AsyncBarrier
 from kvorum.client.recipes.cached import AsyncCached
+from kvorum.client.recipes.current import watch_for_callback
 from kvorum.client.recipes.election import AsyncElection
 from kvorum.client.recipes.lock import AsyncLock
 from kvorum.client.recipes.misuse import check_recipe
@@ -38,6 +40,7 @@ from kvorum.client.recipes.semaphore import AsyncSemaphore
 from kvorum.client.recipes.transaction import AsyncTransaction, create, transact
 from kvorum.client.results import (
     DeleteResult,
+    Event,
     KeyValue,
     KeyValues,
     PutResult,
@@ -52,11 +55,9 @@ from kvorum.client.security import Tls, check_tls, hidden_tls
 from kvorum.client.subscription import AsyncSubscription, check_callbacks
 from kvorum.client.transport.calls import only_reads
 from kvorum.client.transport.connection import options_for
-from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.transport.session import ClientSession, ClientSettings
 from kvorum.client.transport.tracing import CallTracing, Tracer
-from kvorum.client.watch import AsyncWatch, Event
-from kvorum.client.watching.current import watch_for_callback
+from kvorum.client.watch import AsyncWatch
 from kvorum.proto import rpc_pb2 as pb
 
 

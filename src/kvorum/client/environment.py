@@ -6,8 +6,8 @@ from typing import NotRequired, TypedDict
 
 from kvorum.base.duration import parse_duration
 from kvorum.base.golang import parse_bool
+from kvorum.client.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.security import Tls, hidden_tls
-from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 
 
 class Arguments(TypedDict):

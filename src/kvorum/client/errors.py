@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Final, final
 
 from kvorum import errors as known
-from kvorum.client.transport.member_errors import MEMBER_ERRORS, is_lasting
+from kvorum.client.member_errors import MEMBER_ERRORS, is_lasting
 from kvorum.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED, UNAUTHENTICATED, UNAVAILABLE, EtcdError
 
 __all__ = [

@@ -10,7 +10,7 @@ from kvorum.client.errors import LeaseNotFoundError, cleanup_errors, error_of
 from kvorum.client.expiry import Seconds, Ttl, seconds_of, ttl_seconds
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.mistakes import NOT_GRANTED
-from kvorum.client.renewals import Grant, clock
+from kvorum.client.transport.renewals import Grant, clock
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
 lazy from kvorum.client.transport.session import ClientSession

@@ -44,6 +44,7 @@ from kvorum.client.errors import (
     UnavailableError,
     WaitTimeoutError,
 )
+from kvorum.client.hidden import show_incomplete
 from kvorum.client.keys import EVERYTHING, KeyRange, Keys, from_key, prefix, span
 from kvorum.client.lease import AsyncLease
 from kvorum.client.operations import (
@@ -72,11 +73,10 @@ from kvorum.client.recipes.queueing.idle import QueueStoppedError
 from kvorum.client.recipes.registry import AsyncInstances, AsyncRegistration, AsyncRegistry, Instance
 from kvorum.client.recipes.semaphore import AsyncSemaphore
 from kvorum.client.recipes.transaction import AsyncTransaction
-from kvorum.client.results import DeleteResult, KeyValue, KeyValues, PutResult, TxnResult
+from kvorum.client.results import DeleteResult, Event, KeyValue, KeyValues, PutResult, TxnResult
 from kvorum.client.security import Tls
 from kvorum.client.subscription import AsyncSubscription, Subscription
-from kvorum.client.transport.hidden import show_incomplete
-from kvorum.client.watch import AsyncWatch, Event
+from kvorum.client.watch import AsyncWatch
 
 __all__ = [
     "Alarm", "AsyncBarrier", "AsyncCached", "AsyncChanges", "AsyncClient", "AsyncElection", "AsyncInstances",

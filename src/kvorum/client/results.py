@@ -55,6 +55,33 @@ class KeyValue(NamedTuple):
         return tuple.__hash__(self)
 
 
+@final
+@dataclass(frozen=True, slots=True)
+class Event:
+    """One change of one key."""
+
+    kv: KeyValue
+    """The key-value after the change. A deleted key has an empty value."""
+    deleted: bool
+    previous: KeyValue | None = None
+    """The key-value before the change, if the watch asks for it and it is not compacted."""
+
+    @property
+    def key(self) -> bytes:
+        """The key."""
+        return self.kv.key
+
+    @property
+    def value(self) -> bytes:
+        """The new value."""
+        return self.kv.value
+
+    @property
+    def revision(self) -> int:
+        """The revision of the change. All changes of a transaction have the same."""
+        return self.kv.mod_revision
+
+
 def _refuse_text(other: object) -> None:
     if isinstance(other, str | bytes):
         raise TypeError('a KeyValue never equals a str or bytes. Compare a field, as in `found.text == "on"`')

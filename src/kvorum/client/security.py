@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final, NamedTuple, cast, final
 
 from kvorum.client.address import Address
-from kvorum.client.transport.hidden import hidden
+from kvorum.client.hidden import hidden
 lazy from kvorum.net.tls.contexts import client_context
 lazy from kvorum.net.tls.info import TlsError, TlsInfo
 lazy from kvorum.runtime.system.changing_files import FileSource

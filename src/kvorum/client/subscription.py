@@ -25,7 +25,8 @@ from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.blocks import guarded_async, guarded_by
 from kvorum.client.interruptions.signals import Latch
 from kvorum.client.recipes.waiting import checked_wait, may_pass
-from kvorum.client.watch import AsyncWatch, Event
+from kvorum.client.results import Event
+from kvorum.client.watch import AsyncWatch
 from kvorum.errors import CANCELLED
 lazy from kvorum.client.blocking.watch import Watch
 

@@ -8,7 +8,6 @@ import logging
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from enum import Enum
 from itertools import islice, repeat
 from typing import Any, Final, final
@@ -19,17 +18,17 @@ from kvorum.client.expiry import Seconds, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.keys import Keys, key_range, prefix
-from kvorum.client.results import KeyValue, key_value
+from kvorum.client.results import Event, key_value
 from kvorum.client.threads import forks
 from kvorum.client.transport.calls import ClientStream, second_reader, wait_readable
 from kvorum.client.transport.ends import may_resume
 from kvorum.client.transport.session import decode
 from kvorum.client.transport.slow_read import patience_seconds
+from kvorum.client.transport.watch_start import WatchStart
 from kvorum.client.watching.attempts import WatchAttempts
 from kvorum.client.watching.cursor import ALL_WATCHES, ProgressRequests, WatchCursor
 from kvorum.client.watching.progress import keep_current
 from kvorum.client.watching.retries import WatchRetries
-from kvorum.client.watching.start import WatchStart
 from kvorum.errors import (
     CODE_NAMES,
     ERR_AUTH_FAILED,
@@ -50,33 +49,6 @@ _CHECKED_KEYS: Final = 10_000
 """The largest range that a resuming watch searches for unseen writes, because the member reads all of it."""
 _DELETE: Final = kv_pb2.Event.DELETE
 _PROGRESS_REQUEST: Final = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
-
-
-@final
-@dataclass(frozen=True, slots=True)
-class Event:
-    """One change of one key."""
-
-    kv: KeyValue
-    """The key-value after the change. A deleted key has an empty value."""
-    deleted: bool
-    previous: KeyValue | None = None
-    """The key-value before the change, if the watch asks for it and it is not compacted."""
-
-    @property
-    def key(self) -> bytes:
-        """The key."""
-        return self.kv.key
-
-    @property
-    def value(self) -> bytes:
-        """The new value."""
-        return self.kv.value
-
-    @property
-    def revision(self) -> int:
-        """The revision of the change. All changes of a transaction have the same."""
-        return self.kv.mod_revision
 
 
 @final

@@ -23,7 +23,7 @@ from kvorum.client import (
     PermissionDeniedError,
     UnavailableError,
 )
-from kvorum.client.transport.member_errors import was_not_executed
+from kvorum.client.member_errors import was_not_executed
 from kvorum.diagnosis.inspect import NeedsKvorumError
 
 type Answer = dict[str, Any]

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from weakref import WeakKeyDictionary
 
 from kvorum.client import AsyncClient, Client, Tls
+from kvorum.client.hidden import hidden, hidden_user
 from kvorum.client.mistakes import OMITTED
 from kvorum.client.threads.portal import Portal
-from kvorum.client.transport.hidden import hidden, hidden_user
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, require_64_bits
 lazy from kvorum.embed.links.link import Link
 

@@ -7,7 +7,7 @@ from typing import Any, Final, cast, final
 
 from kvorum.base.golang import parse_bool
 from kvorum.client.address import refuse_secrets
-from kvorum.client.transport.hidden import hidden, hidden_urls
+from kvorum.client.hidden import hidden, hidden_urls
 
 type Plain = str | int | float | os.PathLike[str]
 type FlagValue = Plain | Iterable[Plain]

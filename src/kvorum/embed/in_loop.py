@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final, Self, final
 
 from kvorum.client import hints
-from kvorum.client.transport.hidden import HiddenText
+from kvorum.client.hidden import HiddenText
 from kvorum.embed import log
 from kvorum.embed.contexts import despite_cancellation
 from kvorum.embed.endpoints import Served

@@ -10,8 +10,8 @@ from functools import partial
 from typing import Final, NoReturn, Self, final
 
 from kvorum.client import hints
+from kvorum.client.hidden import hidden
 from kvorum.client.threads.portal import has_green_threads
-from kvorum.client.transport.hidden import hidden
 from kvorum.embed import log
 from kvorum.embed.contexts import Started, uninterrupted
 from kvorum.embed.failures import Failures, MemberDiedError, OnFailure

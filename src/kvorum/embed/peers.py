@@ -10,7 +10,7 @@ from typing import Final, final
 from kvorum.base.golang import parse_bool
 from kvorum.base.host_port import join_host_port
 from kvorum.base.urls import Url, is_ip_address, is_loopback
-from kvorum.client.transport.hidden import HiddenText
+from kvorum.client.hidden import HiddenText
 
 type Peers = Mapping[str, str] | str
 """Addresses by name, or a text such as ``a=10.0.0.1:2380,b=10.0.0.2:2380,c=10.0.0.3:2380``."""

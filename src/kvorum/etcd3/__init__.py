@@ -8,7 +8,7 @@
 
 The modules with names from python-etcd3 are public. These are not:
 
-    calling.py     endpoints, the login, failover, and which exception a status becomes
+    base_client.py endpoints, the login, failover, and which exception a status becomes
     transport.py   the channel through which stubs call ``kvorum.client``
     options.py     what ``host``, the certificates and ``grpc_options`` mean
     messages.py    the request of a read, built from the arguments of the client's methods

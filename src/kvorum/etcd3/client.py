@@ -4,10 +4,10 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Literal, Protocol, Unpack, overload
 
-from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
+from kvorum.client.hidden import hidden, hidden_urls, hidden_user
 from kvorum.errors import CANCELLED
 from kvorum.etcd3 import transactions
-from kvorum.etcd3.calling import Endpoint, File
+from kvorum.etcd3.base_client import Endpoint, File
 from kvorum.etcd3.events import Event
 from kvorum.etcd3.exceptions import RpcError, rpc_error
 from kvorum.etcd3.extending import Extendable, handle_errors

@@ -3,8 +3,10 @@
 from operator import attrgetter
 from typing import Any
 
-from kvorum.client.transport.hidden import safe_repr
+from kvorum.client.hidden import safe_repr
+from kvorum.etcd3.record import Record
 from kvorum.proto import kv_pb2
+from kvorum.proto import rpc_pb2 as pb
 
 __all__ = ["DeleteEvent", "Event", "PutEvent", "new_event"]
 
@@ -53,6 +55,14 @@ class PutEvent(Event):
 
 class DeleteEvent(Event):
     """A key was deleted, or its lease has expired."""
+
+
+class WatchResponse(Record):
+    """The events that a member has sent together. A report of progress has none."""
+
+    def __init__(self, header: pb.ResponseHeader, events: list[Event]) -> None:
+        self.header = header
+        self.events = events
 
 
 _CLASSES = (PutEvent, DeleteEvent)

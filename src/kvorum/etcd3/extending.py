@@ -10,16 +10,16 @@ from contextlib import contextmanager
 from typing import Any
 
 from kvorum.etcd3 import messages
-from kvorum.etcd3.calling import Calling
+from kvorum.etcd3.base_client import BaseClient
 from kvorum.etcd3.transactions import Delete, Get, Put, Txn
 from kvorum.etcd3.utils import AnyLease, Text, lease_to_id, to_bytes
 from kvorum.proto import rpc_pb2 as pb
 
 
-class Extendable(Calling):
+class Extendable(BaseClient):
     """Builds the client's requests. A subclass may override these methods, or use them to call the stubs."""
 
-    _get_secure_creds = staticmethod(Calling.get_secure_creds)
+    _get_secure_creds = staticmethod(BaseClient.get_secure_creds)
 
     @property
     def _url(self) -> str:
@@ -72,12 +72,12 @@ def handle_errors(method: Callable[..., Any]) -> Callable[..., Any]:
     """Make a method that calls stubs raise the same exceptions as the client's own methods."""
 
     @functools.wraps(method)
-    def call(self: Calling, *args: Any, **kwargs: Any) -> Any:
+    def call(self: BaseClient, *args: Any, **kwargs: Any) -> Any:
         with _translating(self):
             return method(self, *args, **kwargs)
 
     @functools.wraps(method)
-    def generate(self: Calling, *args: Any, **kwargs: Any) -> Iterator[Any]:
+    def generate(self: BaseClient, *args: Any, **kwargs: Any) -> Iterator[Any]:
         with _translating(self):
             yield from method(self, *args, **kwargs)
 
@@ -86,7 +86,7 @@ def handle_errors(method: Callable[..., Any]) -> Callable[..., Any]:
 
 @contextmanager
 def _translating(client: object) -> Iterator[None]:
-    if not isinstance(client, Calling):
+    if not isinstance(client, BaseClient):
         raise TypeError("_handle_errors is only for methods of a client")
     try:
         yield

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import cast
 
-from kvorum.client.transport.hidden import safe_repr
+from kvorum.client.hidden import safe_repr
 from kvorum.proto import rpc_pb2 as pb
 lazy from kvorum.etcd3.client import MultiEndpointEtcd3Client
 

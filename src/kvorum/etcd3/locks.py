@@ -12,8 +12,8 @@ from contextlib import suppress
 from typing import Any, Final, Self
 
 from kvorum.client import limits
+from kvorum.client.hidden import safe_repr
 from kvorum.client.threads import forks
-from kvorum.client.transport.hidden import safe_repr
 from kvorum.etcd3.exceptions import RevisionCompactedError, RpcError, WatchTimedOut
 from kvorum.etcd3.leases import Lease
 from kvorum.etcd3.transactions import Create, Delete, Get, Put, Value

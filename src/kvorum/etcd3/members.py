@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import cast
 
-from kvorum.client.transport.hidden import safe_repr
+from kvorum.client.hidden import safe_repr
 lazy from kvorum.etcd3.client import Alarm, MultiEndpointEtcd3Client
 
 __all__ = ["Member"]

@@ -8,9 +8,9 @@ from typing import Any, Final, NamedTuple, final
 
 from kvorum.client import limits
 from kvorum.client.address import Address, parse_address, refuse_ignored_parts, refuse_secrets
+from kvorum.client.hidden import hidden, hidden_urls
 from kvorum.client.security import Tls, latest_context
 from kvorum.client.transport.connection import ConnectionOptions
-from kvorum.client.transport.hidden import hidden, hidden_urls
 
 type GrpcOptions = Iterable[tuple[str, Any]] | Mapping[str, Any]
 Host = str | IPv4Address | IPv6Address

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
-from kvorum.client.transport.hidden import safe_repr
+from kvorum.client.hidden import safe_repr
 from kvorum.etcd3.record import Record
 from kvorum.etcd3.utils import AnyLease, Text, to_bytes
 from kvorum.proto import rpc_pb2 as pb

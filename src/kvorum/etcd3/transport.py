@@ -15,11 +15,11 @@ from google.protobuf.message import Message
 from kvorum.client import limits
 from kvorum.client.address import Address
 from kvorum.client.errors import EtcdError, error_of
+from kvorum.client.hidden import hidden, safe_repr
 from kvorum.client.threads.portal import Portal
 from kvorum.client.transport.calls import ClientStream, only_reads
 from kvorum.client.transport.deadlines import retry_seconds
 from kvorum.client.transport.ends import may_resume
-from kvorum.client.transport.hidden import hidden, safe_repr
 from kvorum.client.transport.session import MORE_FIELDS, ClientSession, ClientSettings, decode
 from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, UNAVAILABLE
 from kvorum.etcd3.exceptions import RpcError, rpc_error

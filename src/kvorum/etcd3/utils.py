@@ -3,8 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import Protocol, SupportsInt
 
-lazy from kvorum.etcd3.events import Event
-lazy from kvorum.etcd3.watch import WatchResponse
+lazy from kvorum.etcd3.events import Event, WatchResponse
 
 __all__ = ["increment_last_byte", "lease_to_id", "prefix_range_end", "response_to_event_iterator", "to_bytes"]
 

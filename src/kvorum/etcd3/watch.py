@@ -13,13 +13,13 @@ from math import inf
 from typing import Any, Final, TypedDict, final
 
 from kvorum.client.errors import CompactedError, EtcdError
+from kvorum.client.hidden import safe_repr
 from kvorum.client.keys import KeyRange
 from kvorum.client.threads import forks
 from kvorum.client.threads.portal import has_green_threads
-from kvorum.client.transport.hidden import safe_repr
 from kvorum.client.transport.session import MORE_FIELDS, ClientSession
 from kvorum.errors import CANCELLED
-from kvorum.etcd3.events import Event
+from kvorum.etcd3.events import Event, WatchResponse
 from kvorum.etcd3.exceptions import RevisionCompactedError, RpcError, StatusCode, WatchTimedOut, rpc_error
 from kvorum.etcd3.record import Record
 from kvorum.etcd3.transport import Channel, Metadata
@@ -51,14 +51,6 @@ class WatchOptions(PrefixWatchOptions, total=False):
     """The options of a watch for a key or a range."""
 
     range_end: Text | None
-
-
-class WatchResponse(Record):
-    """The events that a member has sent together. A report of progress has none."""
-
-    def __init__(self, header: pb.ResponseHeader, events: list[Event]) -> None:
-        self.header = header
-        self.events = events
 
 
 class Watch(Record):

@@ -17,7 +17,7 @@ from typing import Final, final
 from urllib.parse import urlencode
 
 from kvorum.api.http.access_control import BROWSER_MARKS
-from kvorum.client.transport.member_errors import MemberState, state_of, was_not_executed
+from kvorum.client.member_errors import MemberState, state_of, was_not_executed
 from kvorum.net.http1.client import SAFE_METHODS, HttpClient, Response, renewal
 from kvorum.net.http1.client_connection import NotSentError
 from kvorum.net.http1.router import path_of_absolute

@@ -121,7 +121,7 @@ def test_a_call_after_the_end_of_an_unused_client_connects_nowhere() -> None:
 def test_a_short_lease_survives_a_member_that_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     """The client must ask another member before the lease expires."""
     now, asked_again = 100.0, asyncio.Event()
-    monkeypatch.setattr("kvorum.client.renewals.clock", lambda: now)
+    monkeypatch.setattr("kvorum.client.transport.renewals.clock", lambda: now)
     monkeypatch.setattr("kvorum.client.lease.clock", lambda: now)
 
     def renew(served: Served, stream: int, path: str) -> None:

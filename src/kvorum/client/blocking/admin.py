@@ -17,9 +17,9 @@ from kvorum.client.admin import (
     Status,
 )
 from kvorum.client.expiry import Ttl
+from kvorum.client.hidden import hidden, hidden_urls
 from kvorum.client.keys import Keys
 from kvorum.client.threads.portal import Blocking
-from kvorum.client.transport.hidden import hidden, hidden_urls
 
 
 @final

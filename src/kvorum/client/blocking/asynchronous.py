@@ -20,15 +20,18 @@ from kvorum.client.blocking.recipes.semaphore import Semaphore
 from kvorum.client.blocking.recipes.transaction import Transaction
 from kvorum.client.blocking.watch import Watch
 from kvorum.client.expiry import Seconds, Ttl
+from kvorum.client.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.interruptions.blocks import guarded_by
 from kvorum.client.keys import Keys, Text
 from kvorum.client.mistakes import (
     OMITTED,
 )
 from kvorum.client.operations import Comparison, Operation, SortBy
+from kvorum.client.recipes.current import watch_for_callback
 from kvorum.client.recipes.transaction import transact_blocking
 from kvorum.client.results import (
     DeleteResult,
+    Event,
     KeyValue,
     KeyValues,
     PutResult,
@@ -37,10 +40,8 @@ from kvorum.client.results import (
 from kvorum.client.security import Tls, hidden_tls
 from kvorum.client.subscription import Subscription, check_callbacks
 from kvorum.client.threads.portal import Blocking, Portal
-from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.transport.tracing import Tracer
-from kvorum.client.watch import Event, begun
-from kvorum.client.watching.current import watch_for_callback
+from kvorum.client.watch import begun
 
 
 @final

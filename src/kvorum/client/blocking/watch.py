@@ -7,8 +7,9 @@ from typing import final
 from kvorum.client.errors import EtcdError
 from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
+from kvorum.client.results import Event
 from kvorum.client.threads.portal import Blocking
-from kvorum.client.watch import AsyncWatch, Event
+from kvorum.client.watch import AsyncWatch
 
 
 @final

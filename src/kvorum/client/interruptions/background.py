@@ -3,14 +3,17 @@
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import Final, final
+from typing import Final, Protocol, final
 
 from kvorum.client.errors import EtcdError
 from kvorum.client.interruptions.signals import discard_task
 from kvorum.errors import CANCELLED, UNKNOWN
-lazy from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
+
+
+class _Session(Protocol):
+    closed: bool
 
 
 @final
@@ -34,7 +37,7 @@ class Background:
     def __init__(
         self,
         task: asyncio.Task[None],
-        session: ClientSession,
+        session: _Session,
         consequence: str,
         *,
         is_needed: Callable[[], bool] = lambda: True,

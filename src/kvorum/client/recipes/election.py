@@ -14,9 +14,8 @@ from kvorum.client.recipes.leases import checked_hold, lost
 from kvorum.client.recipes.line import Place, keys_of, read_line
 from kvorum.client.recipes.misuse import log_once
 from kvorum.client.recipes.waiting import Wait, shown
-from kvorum.client.results import KeyValue, KeyValues, key_values
+from kvorum.client.results import Event, KeyValue, KeyValues, key_values
 from kvorum.client.threads import forks
-from kvorum.client.watch import Event
 from kvorum.proto import rpc_pb2 as pb
 lazy from kvorum.client.asynchronous import AsyncClient
 

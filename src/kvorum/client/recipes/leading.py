@@ -24,9 +24,9 @@ from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
 from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.waiting import end_of, now
-from kvorum.client.renewals import clock
 from kvorum.client.threads.portal import Blocking, Portal
 from kvorum.client.transport.deadlines import refusal_seconds
+from kvorum.client.transport.renewals import clock
 from kvorum.errors import DATA_LOSS, DEADLINE_EXCEEDED
 from kvorum.runtime.backoff import backoff
 lazy from kvorum.client.recipes.election import AsyncElection

@@ -21,9 +21,9 @@ from kvorum.client.keys import KeyRange, Text, encode
 from kvorum.client.operations import Comparison, Get, Put, Txn, create_revision, missing
 from kvorum.client.recipes.leases import lost, lost_at_once, revoke, revoke_now, stop_renewing
 from kvorum.client.recipes.waiting import Wait, end_of, is_deletion, is_outage, now, shown
-from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValues, key_values, txn_result
 from kvorum.client.threads import forks
+from kvorum.client.transport.renewals import clock
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 lazy from kvorum.client.asynchronous import AsyncClient

@@ -13,13 +13,13 @@ from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
 from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.signals import acquire
 from kvorum.client.keys import KeyRange, Text, encode, prefix
+from kvorum.client.recipes.current import read_all
 from kvorum.client.recipes.waiting import is_outage, shown
-from kvorum.client.results import KeyValue
+from kvorum.client.results import Event, KeyValue
 from kvorum.client.threads import forks, uwsgi
 from kvorum.client.threads.portal import Portal, has_green_threads
 from kvorum.client.transport.deadlines import refusal_seconds
-from kvorum.client.watch import AsyncWatch, Event
-from kvorum.client.watching.current import read_all
+from kvorum.client.watch import AsyncWatch
 from kvorum.client.watching.progress import keep_current
 from kvorum.errors import CANCELLED
 lazy from kvorum.client.asynchronous import AsyncClient

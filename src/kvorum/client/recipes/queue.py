@@ -33,9 +33,9 @@ from kvorum.client.recipes.queueing.search import Search
 from kvorum.client.recipes.queueing.tickets import Ticket, Tickets, item_name, order_of, reads_of
 from kvorum.client.recipes.transaction import AsyncTransaction
 from kvorum.client.recipes.waiting import Wait, checked_wait, shown
-from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue
 from kvorum.client.threads import forks
+from kvorum.client.transport.renewals import clock
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.backoff import backoff

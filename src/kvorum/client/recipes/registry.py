@@ -18,8 +18,8 @@ from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.leases import lost_at_once, revoke, revoke_now
 from kvorum.client.recipes.misuse import check_recipe, warn_if_unused
 from kvorum.client.recipes.waiting import Wait, checked_wait, shown
+from kvorum.client.results import Event
 from kvorum.client.transport.deadlines import refusal_seconds
-from kvorum.client.watch import Event
 lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)

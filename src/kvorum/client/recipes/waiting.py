@@ -26,10 +26,10 @@ from kvorum.client.errors import (
 )
 from kvorum.client.expiry import Seconds, is_oversized, seconds_of
 from kvorum.client.keys import Keys, Text, encode
+from kvorum.client.results import Event
 from kvorum.client.transport.connection import NO_TLS
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.transport.ends import is_unavailable
-from kvorum.client.watch import Event
 lazy from kvorum.client.asynchronous import AsyncClient
 lazy from kvorum.client.transport.session import ClientSession
 

@@ -29,13 +29,13 @@ from kvorum.client import limits
 from kvorum.client.address import Address, parse_address
 from kvorum.client.errors import EtcdError, RequestTooLargeError, UnavailableError, error_of, is_temporary
 from kvorum.client.hints import hints
+from kvorum.client.member_errors import MemberState, is_lasting, state_of, was_not_executed
 from kvorum.client.transport.calls import ClientStream, SingleCall
 from kvorum.client.transport.clusters import MIXED_CLUSTERS, ClusterCheck
 from kvorum.client.transport.connection import ConnectionOptions, MemberConnection, TlsRequiredError
 from kvorum.client.transport.deadlines import Deadlines, retry_seconds
 from kvorum.client.transport.ends import is_unavailable
 from kvorum.client.transport.health import REQUIRE_LEADER, health_check
-from kvorum.client.transport.member_errors import MemberState, is_lasting, state_of, was_not_executed
 from kvorum.client.transport.slow_read import Sent, SlowRead, patience_seconds
 from kvorum.errors import (
     CANCELLED,

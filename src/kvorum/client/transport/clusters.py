@@ -15,9 +15,9 @@ from google.protobuf.message import DecodeError
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, UnavailableError, is_temporary
+from kvorum.client.member_errors import is_lasting
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.connection import MemberConnection
-from kvorum.client.transport.member_errors import is_lasting
 from kvorum.errors import UNAVAILABLE
 from kvorum.proto import rpc_pb2 as pb
 

@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable
 from typing import Final, final
 
 from kvorum.client import limits
+from kvorum.client.member_errors import is_lasting, state_of
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.channel import MemberPool
 from kvorum.client.transport.deadlines import retry_seconds
-from kvorum.client.transport.member_errors import is_lasting, state_of
 from kvorum.errors import UNAVAILABLE, EtcdError
 
 _KEPT_BYTES: Final = 16 * 1024

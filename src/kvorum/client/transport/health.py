@@ -22,9 +22,9 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from kvorum.client import limits
+from kvorum.client.hidden import HiddenBytes
 from kvorum.client.transport.calls import SingleCall
 from kvorum.client.transport.connection import MemberConnection
-from kvorum.client.transport.hidden import HiddenBytes
 from kvorum.errors import UNAVAILABLE
 from kvorum.net.http2.client import End
 from kvorum.net.http2.frames import encode_fields

@@ -14,9 +14,9 @@ from google.protobuf.message import DecodeError, Message
 from kvorum.client import limits
 from kvorum.client.address import Address
 from kvorum.client.errors import EtcdError, UnavailableError
+from kvorum.client.hidden import HiddenBytes, hidden, hidden_user, hide_secret_fields
 from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.namespace import ClientNamespace
-from kvorum.client.renewals import Renewals
 from kvorum.client.threads import forks
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.channel import MemberPool
@@ -25,9 +25,9 @@ from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.deadlines import retry_seconds
 from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.client.transport.health import REQUIRE_LEADER
-from kvorum.client.transport.hidden import HiddenBytes, hidden, hidden_user, hide_secret_fields
+from kvorum.client.transport.renewals import Renewals
 from kvorum.client.transport.tracing import CallTracing
-from kvorum.client.watching.start import STARTING, wait_for_watches
+from kvorum.client.transport.watch_start import STARTING, wait_for_watches
 from kvorum.errors import (
     CANCELLED,
     ERR_AUTH_FAILED,

@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Sequence
 from typing import Final, final
 
+from kvorum.client.results import Event
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
-lazy from kvorum.client.watch import Event
 
 ALL_WATCHES: Final = -1
 """The watch ID in the response to a request for progress."""

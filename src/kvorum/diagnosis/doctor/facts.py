@@ -23,13 +23,15 @@ from kvorum.client import (
     UnavailableError,
 )
 from kvorum.client.address import Address, parse_address
-from kvorum.diagnosis import inspect, leases, limits, metric_lines, other_data, repair_status
+from kvorum.diagnosis import inspect, leases, limits, metric_lines, other_data
+from kvorum.diagnosis.doctor import repair_status
 from kvorum.diagnosis.doctor.as_client import hosts_of, try_advertised, try_token
 from kvorum.diagnosis.doctor.balancers import look_behind
 from kvorum.diagnosis.doctor.key_space import KeySpace, measure_keys
 from kvorum.diagnosis.doctor.observe import AtAddress, observe
 from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, ProbeResults, compare, is_excused
 from kvorum.diagnosis.doctor.reach import Reach, reach_of, unanswered, usable_addresses
+from kvorum.diagnosis.doctor.repair_status import Sighting, sightings
 from kvorum.diagnosis.leases import LeaseSample
 from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.members import (
@@ -48,7 +50,6 @@ from kvorum.diagnosis.members import (
 from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.releases import MemberRelease
-from kvorum.diagnosis.repair_status import Sighting, sightings
 from kvorum.errors import ERR_INVALID_AUTH_TOKEN, ERR_USER_EMPTY
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_in, expiry_of
 from kvorum.proto import rpc_pb2 as pb

@@ -25,9 +25,9 @@ from kvorum.diagnosis.doctor.findings import (
     reported_by,
 )
 from kvorum.diagnosis.doctor.observe import START, AtAddress, Sign
+from kvorum.diagnosis.doctor.repair_status import BLANK, RETIRED, Sighting, has_flags
 from kvorum.diagnosis.doctor.self_repair import concluded, duration_text
 from kvorum.diagnosis.members import LocatedMember, alarms_of, is_among, is_corrupt, leader_of
-from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting, has_flags
 from kvorum.diagnosis.shell import Shell
 
 DAMAGE: Final = "damage"

@@ -15,8 +15,8 @@ from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Trouble, name_of, names_of, observed_at
 from kvorum.diagnosis.doctor.membership import Membership
 from kvorum.diagnosis.doctor.observe import START, AtAddress, Sign
+from kvorum.diagnosis.doctor.repair_status import BLANK, RETIRED
 from kvorum.diagnosis.doctor.self_repair import concluded
-from kvorum.diagnosis.repair_status import BLANK, RETIRED
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import RepairStatus
 

@@ -9,7 +9,7 @@ from kvorum.base.limits import MAX_RECENT_REPAIRS
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import ONLY_ROOT, Level, Trouble, reported_by
-from kvorum.diagnosis.repair_status import BLANK, RETIRED, Sighting
+from kvorum.diagnosis.doctor.repair_status import BLANK, RETIRED, Sighting
 from kvorum.proto.checkup_pb2 import Conclusion, RepairStatus, WaitingMember
 from kvorum.telemetry.problem_kinds import EXPIRY_KINDS
 

@@ -11,8 +11,8 @@ from kvorum.diagnosis.doctor.balancers import BEHIND_BALANCER, SOME_CONNECTIONS
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import Trouble, backup_command, keys_text, name_at, name_of, observed_at
 from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, EndpointProbe
+from kvorum.diagnosis.doctor.repair_status import BLANK, RETIRED
 from kvorum.diagnosis.members import ALARM, is_among, is_denied
-from kvorum.diagnosis.repair_status import BLANK, RETIRED
 from kvorum.diagnosis.shell import Shell
 
 _LOOK: Final = "The member runs, so check its log, its disk and its load. To try it again:"

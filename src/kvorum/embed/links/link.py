@@ -8,7 +8,7 @@ from typing import Final, Self, final
 from kvorum.base.host_port import join_host_port
 from kvorum.base.urls import SCHEMES, Url, is_ip_address, is_loopback
 from kvorum.client.address import refuse_secrets
-from kvorum.client.transport.hidden import hidden_urls
+from kvorum.client.hidden import hidden_urls
 from kvorum.embed.contexts import Started
 from kvorum.embed.endpoints import Served
 from kvorum.embed.links.connection import Address, Fault, Resolver

@@ -16,11 +16,11 @@ from weakref import WeakKeyDictionary
 
 from kvorum.client.address import parse_address
 from kvorum.client.limits import MESSAGE_BYTES
+from kvorum.client.member_errors import MemberState, state_of
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.channel import MemberPool
 from kvorum.client.transport.connection import ConnectionOptions, MemberConnection
 from kvorum.client.transport.failover_stream import FailoverStream
-from kvorum.client.transport.member_errors import MemberState, state_of
 from kvorum.client.watching.progress import is_reliable_version
 from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY, RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
 from kvorum.net.http2.frames import encode_fields

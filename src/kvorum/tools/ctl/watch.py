@@ -6,10 +6,11 @@ from typing import Final, final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.client.errors import EtcdError, FutureRevisionError
+from kvorum.client.results import Event
 from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.ends import is_from_learner, may_resume
 from kvorum.client.transport.session import ClientSession
-from kvorum.client.watch import _RESTORED, AsyncWatch, Event, _Answer, _events_of
+from kvorum.client.watch import _RESTORED, AsyncWatch, _Answer, _events_of
 from kvorum.client.watching.cursor import ALL_WATCHES
 from kvorum.proto import rpc_pb2 as pb
 

@@ -19,8 +19,8 @@ from kvorum.client import limits
 from kvorum.client.keys import KeyRange
 from kvorum.client.operations import Comparison, Delete, Get, Operation, missing, mod_revision
 from kvorum.client.recipes.queueing.tickets import ORDER, Ticket, Tickets, item_name, ranges
-from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue
+from kvorum.client.transport.renewals import clock
 lazy from kvorum.client.asynchronous import AsyncClient
 
 _KEY: Final = re.compile(f"(items|taken|aside)/(?:~[0-9a-f]+-([0-9]+)-)?({ORDER})".encode())

@@ -18,9 +18,8 @@ from kvorum.client.recipes.queueing.clock import Clock
 from kvorum.client.recipes.queueing.old_items import OldItems
 from kvorum.client.recipes.queueing.tickets import CLAIM, Ticket, Tickets, batches, reads_of
 from kvorum.client.recipes.waiting import Wait
-from kvorum.client.renewals import clock
-from kvorum.client.results import KeyValue, KeyValues
-from kvorum.client.watch import Event
+from kvorum.client.results import Event, KeyValue, KeyValues
+from kvorum.client.transport.renewals import clock
 lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)

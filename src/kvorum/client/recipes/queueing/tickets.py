@@ -31,8 +31,8 @@ from kvorum.client.expiry import Seconds, grant, write_expiring
 from kvorum.client.keys import KeyRange, Text, encode
 from kvorum.client.operations import Comparison, Delete, Operation, Put, mod_revision
 from kvorum.client.recipes.waiting import Wait, shown
-from kvorum.client.renewals import clock
 from kvorum.client.results import KeyValue, KeyValues, TxnResult, key_value
+from kvorum.client.transport.renewals import clock
 from kvorum.proto import rpc_pb2 as pb
 lazy from kvorum.client.asynchronous import AsyncClient
 lazy from kvorum.client.transport.session import ClientSession

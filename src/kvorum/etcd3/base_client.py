@@ -10,10 +10,10 @@ from typing import Any, Final, NoReturn, Self
 from google.protobuf.message import Message
 
 from kvorum.client.address import Address
+from kvorum.client.hidden import hidden, hidden_urls, hidden_user, safe_repr
 from kvorum.client.security import Tls
 from kvorum.client.threads import forks
 from kvorum.client.transport.clusters import MIXED_CLUSTERS
-from kvorum.client.transport.hidden import hidden, hidden_urls, hidden_user, safe_repr
 from kvorum.etcd3 import etcdrpc, exceptions
 from kvorum.etcd3.exceptions import ConnectionFailedError, is_rpc_error, rpc_error
 from kvorum.etcd3.options import (
@@ -114,8 +114,8 @@ class Endpoint:
         return self.channel
 
 
-class Calling:
-    """The base of the clients."""
+class BaseClient:
+    """Chooses the endpoint of each call, and turns its status into python-etcd3's exception."""
 
     def __init__(
         self,

@@ -4,7 +4,7 @@ The clients, the tools, the console and the proxies all decide by this table. It
 codes differ between the releases of etcd, and etcd's gRPC proxy replaces them with UNKNOWN. A member that is
 starting accepts no calls, and one whose disk hangs reports a timeout or that it has no leader.
 
-``tests/client/transport/test_member_errors.py`` fails if a member has an error that is not classified.
+``tests/client/test_member_errors.py`` fails if a member has an error that is not classified.
 """
 
 from enum import Enum, auto

@@ -16,10 +16,10 @@ import pytest
 from kvorum import errors, etcd3
 from kvorum.client import AsyncClient, EtcdError
 from kvorum.client.address import parse_address
+from kvorum.client.member_errors import state_of
 from kvorum.client.transport.channel import MemberPool
 from kvorum.client.transport.connection import ConnectionOptions
 from kvorum.client.transport.health import REQUIRE_LEADER, health_check
-from kvorum.client.transport.member_errors import state_of
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proxy.grpc.upstream import Upstream
 from kvorum.server.integrity import WRONG_DATA

@@ -7,9 +7,9 @@ from kvorum.client import limits
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
 from kvorum.client.keys import KeyRange, Keys
 from kvorum.client.mistakes import check_watch
-from kvorum.client.results import KeyValue
+from kvorum.client.results import Event, KeyValue
 from kvorum.client.transport.calls import ClientStream
-from kvorum.client.watch import AsyncWatch, Event
+from kvorum.client.watch import AsyncWatch
 from kvorum.errors import UNAVAILABLE
 from kvorum.proto import rpc_pb2 as pb
 lazy from kvorum.client.asynchronous import AsyncClient
