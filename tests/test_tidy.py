@@ -21,6 +21,7 @@ from tests.tidy.source import (
     functions,
     imports,
     in_package,
+    make_targets,
     modules,
     name_of,
     parsed,
@@ -377,7 +378,7 @@ def _normalized(name: str) -> str:
 
 
 def test_targets_named_in_documents_exist() -> None:
-    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
+    targets = make_targets()
     none_of(
         f"{path.name}: make {target}"
         for path in sorted(ROOT.glob("*.md"))

@@ -16,6 +16,7 @@ on:
       - scripts/*.sh
       - scripts/package/**
       - src/kvorum/runtime/system/**
+      - tests/release/stages.mk
       - tests/system/deploy/**
       - tests/system/platforms/**
   workflow_dispatch:

@@ -15,7 +15,7 @@ from tests.release.__main__ import stages_named
 from tests.release.runner import outside_make
 from tests.release.stages import LONG_RUNS, PLATFORMS, RELEASE, TURNS
 from tests.system.platforms.hosts.__main__ import PARTS
-from tests.tidy.source import ROOT, name_of
+from tests.tidy.source import ROOT, make_targets, name_of
 
 STAGES = *RELEASE, *PLATFORMS, *LONG_RUNS
 
@@ -108,8 +108,21 @@ def test_the_workflows_name_actions_by_their_commits():
     }
 
 
-def test_the_help_begins_with_ten_targets_and_names_each_target_once():
-    text = make("help")
-    assert len(text.partition("\n\n")[0].splitlines()) == 1 + 10
-    described = re.findall(r"^([a-z-]+):.*## ", (ROOT / "Makefile").read_text(), re.M)
-    assert sorted(re.findall(r"^([a-z-]+) ", text, re.M)) == sorted(described)
+def listed(text):
+    return sorted(re.findall(r"^([a-z0-9-]+) ", text, re.M))
+
+
+def test_the_help_is_short_and_leads_to_every_target_and_stage():
+    main = listed(make("help"))
+    assert len(main) <= 16
+    assert "help-all" in main
+    assert listed(make("help-all")) == sorted(make_targets())
+    assert {stage.target for stage in STAGES} <= make_targets()
+
+
+def test_make_needs_no_tests(tmp_path):
+    """The image and the Debian package are built from copies without them."""
+    for name in ("Makefile", "pyproject.toml", "requirements", "scripts", "src"):
+        (tmp_path / name).symlink_to(ROOT / name)
+    assert "bin/kvorum" in make("-C", tmp_path, "--dry-run", "run")
+    assert "run" in listed(make("-C", tmp_path, "help-all"))

@@ -1,6 +1,7 @@
 """Read the source tree: files, imports, functions."""
 
 import ast
+import re
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -103,3 +104,9 @@ def _lines(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
     docstring = node.body[0]
     assert docstring.end_lineno is not None
     return whole - (docstring.end_lineno - docstring.lineno + 1)
+
+
+def make_targets() -> set[str]:
+    """Return the targets with a description, of the Makefile and of the stages that it includes."""
+    texts = (text_of(ROOT / name) for name in ("Makefile", "tests/release/stages.mk"))
+    return set(re.findall(r"^([a-z0-9-]+):.*## ", "".join(texts), re.MULTILINE))

@@ -13,6 +13,7 @@ from tests.support.ports import free_port
 from tests.support.process import clean_environment
 from tests.system.docs import shell
 from tests.system.docs.pages import ROOT, blocks, page, page_commands
+from tests.tidy.source import make_targets
 
 PAGE = page("CONTRIBUTING.md")
 SUITES = page("docs/design/testing.md")
@@ -63,7 +64,7 @@ def test_other_paths_exist() -> None:
 
 def test_the_targets_of_the_larger_suites_exist() -> None:
     named = set(re.findall(r"`make ([a-z0-9-]+)", SUITES + page("bench/README.md")))
-    assert named <= set(re.findall(r"^([a-z0-9-]+):", page("Makefile"), re.M))
+    assert named <= make_targets()
 
 
 def test_the_sample_test_is_shown_whole() -> None:
