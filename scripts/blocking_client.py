@@ -24,6 +24,14 @@ MODULES: Final = (
     "recipes.queue", "recipes.registry", "recipes.semaphore", "recipes.transaction", "watch",
 )  # fmt: skip
 
+_ORDER: Final = (
+    "close", "set_password", "set_endpoints", "closed", "with_timeout",
+    "get", "range", "count", "pages", "scan", "put", "create", "get_json", "put_json", "delete", "txn",
+    "compact", "watch", "on_change", "lease",
+    "lock", "semaphore", "election", "queue", "barrier", "registry", "cached", "transact",
+    "members", "maintenance", "leases", "users", "roles", "call",
+)  # fmt: skip
+"""The public methods of the client, which two classes define, in the order of the manual's reference."""
 _RENAMED: Final = {
     "__aenter__": "__enter__",
     "__aexit__": "__exit__",
@@ -215,6 +223,8 @@ CLIENT: Final = "AsyncClient"
 def module(name: str) -> str:
     """Return the source of a module of the blocking client."""
     source = path_of(SOURCE, name).read_text()
+    if name == "asynchronous":
+        source += path_of(SOURCE, "core").read_text()
     tree = ast.parse(source)
     imports = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
     classes = [node for node in tree.body if isinstance(node, ast.ClassDef) and node.name.startswith("Async")]
@@ -247,7 +257,8 @@ def module(name: str) -> str:
         source_module, base, by_hand = _BY_HAND.get(found.name, ("", "", ()))
         if base:
             text.insert(1, f"from kvorum.client.{source_module} import {base}")
-        owner = found.name == CLIENT
+        if owner := found.name == CLIENT:
+            include_core(found, tree)
         names = {item.name for item in found.body if isinstance(item, ast.FunctionDef | ast.AsyncFunctionDef)}
         text.append("\n@final")
         if "__aexit__" in names:
@@ -262,6 +273,16 @@ def module(name: str) -> str:
             if not is_private and item.name not in by_hand and (owner or item.name != "__init__"):
                 text.append(method(item, source, names, class_name=found.name))
     return "\n".join(text)
+
+
+def include_core(client: ast.ClassDef, tree: ast.Module) -> None:
+    """Replace the client's base class by its methods, because the blocking client is a single class."""
+    (core,) = (node for node in tree.body if isinstance(node, ast.ClassDef) and node.name == "CoreClient")
+    functions = ast.FunctionDef | ast.AsyncFunctionDef
+    public = [one for one in (*client.body, *core.body) if isinstance(one, functions) and one.name[0] != "_"]
+    client.body = [item for item in client.body if item not in public]
+    client.body += sorted(public, key=lambda item: _ORDER.index(item.name))
+    client.bases.clear()
 
 
 def inherited_repr(found: ast.ClassDef, tree: ast.Module) -> list[ast.FunctionDef]:

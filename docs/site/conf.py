@@ -1,6 +1,7 @@
 """The settings of Sphinx for the manual's site. scripts/pages/build_site.py prepares the pages for it."""
 
 import re
+from itertools import batched, chain
 from typing import Any
 
 from docutils import nodes
@@ -9,6 +10,7 @@ from sphinx import addnodes
 from sphinx.application import Sphinx
 
 from kvorum import __version__
+from kvorum.client import Client
 
 project = html_title = "Kvorum"
 release = __version__
@@ -59,6 +61,19 @@ def tidy_page(_app: Sphinx, page: nodes.document) -> None:
             section["ids"].insert(0, slug)
     for link in page.findall(addnodes.pending_xref):
         link.attributes.pop("refspecific", None)  # look for a type only in its own module: two have `Member`
+    for signature in page.findall(addnodes.desc_signature):
+        if signature.get("fullname") == "AsyncClient":  # Sphinx would put the methods of its base class last
+            order, body = [f"AsyncClient.{name}" for name in vars(Client)], signature.parent[-1]
+            first = body.first_child_matching_class(addnodes.index)  # one precedes each method
+            pairs = [*batched(body[first:], 2, strict=True)]
+            pairs.sort(key=lambda pair: order.index(pair[1][0]["fullname"]))
+            body[first:] = [*chain(*pairs)]
+
+
+def tidy_signature(_app: Sphinx, *details: Any) -> tuple[str | None, str | None]:
+    """Name the client that programs know instead of its internal base class."""
+    parameters, result = details[-2:]
+    return parameters and parameters.replace("core.CoreClient", "asynchronous.AsyncClient"), result
 
 
 def tidy_docstring(_app: Sphinx, kind: str, *details: Any) -> None:
@@ -89,4 +104,5 @@ def setup(app: Sphinx) -> None:
     app.add_lexer("console", SessionLexer)
     app.connect("doctree-read", tidy_page, priority=400)
     app.connect("autodoc-process-docstring", tidy_docstring, priority=400)
+    app.connect("autodoc-process-signature", tidy_signature)
     app.connect("html-page-context", reuse_sidebar, priority=400)

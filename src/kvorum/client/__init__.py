@@ -8,12 +8,12 @@
 ``Client`` is for ordinary programs, and ``AsyncClient`` for asyncio. They have the same methods.
 
     public.py         the names above and below, which are imported when the first of them is used
-    asynchronous.py   AsyncClient
+    asynchronous.py   AsyncClient, which adds the recipes to its base class
+    core.py           that class: keys, transactions, watches and leases. Recipes import only this client
     blocking/         Client, which scripts/blocking_client.py writes from AsyncClient
     keys.py           ranges of keys
     namespace.py      a prefix for all keys, also for the gRPC proxy
     operations.py     the parts of a transaction
-    lower_bounds.py   transactions that compare a value by >=
     expiry.py         keys and leases that are not renewed
     mistakes.py       errors for arguments that are probably wrong
     results.py        what calls return

@@ -1,33 +1,25 @@
-"""``AsyncClient``, the client for asyncio. ``Client`` offers the same to other programs."""
+"""``AsyncClient``, the client for asyncio. ``Client`` offers the same to other programs.
+
+It adds the settings, the recipes and the administration to the calls of ``core.py``.
+"""
 
 import asyncio
-import json
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from numbers import Real
 from operator import index
 from typing import Any, SupportsIndex, final, overload
 
-from google.protobuf.message import Message
-
 from kvorum.client import limits
 from kvorum.client.address import parse_endpoints
 from kvorum.client.admin import AsyncLeases, AsyncMaintenance, AsyncMembers, AsyncRoles, AsyncUsers
-from kvorum.client.expiry import Seconds, Ttl, put_expiring, seconds_of
+from kvorum.client.core import CoreClient
+from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.interruptions.blocks import guarded_async
-from kvorum.client.keys import EVERYTHING, KeyRange, Keys, Text, encode, key_range
-from kvorum.client.lease import AsyncLease
-from kvorum.client.lower_bounds import execute
-from kvorum.client.mistakes import (
-    OMITTED,
-    check_bounded,
-    check_granted,
-    check_not_negative,
-    check_range,
-    check_watch,
-)
-from kvorum.client.operations import Comparison, Get, LowerBoundError, Operation, SortBy, Txn
+from kvorum.client.keys import EVERYTHING, KeyRange, Keys, Text, encode
+from kvorum.client.mistakes import OMITTED, check_granted
+from kvorum.client.operations import Comparison
 from kvorum.client.recipes.barrier import AsyncBarrier
 from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.current import watch_for_callback
@@ -38,32 +30,17 @@ from kvorum.client.recipes.queue import AsyncQueue
 from kvorum.client.recipes.registry import AsyncRegistry
 from kvorum.client.recipes.semaphore import AsyncSemaphore
 from kvorum.client.recipes.transaction import AsyncTransaction, create, transact
-from kvorum.client.results import (
-    DeleteResult,
-    Event,
-    KeyValue,
-    KeyValues,
-    PutResult,
-    TxnResult,
-    delete_result,
-    key_value,
-    key_values,
-    put_result,
-    txn_result,
-)
+from kvorum.client.results import Event
 from kvorum.client.security import Tls, check_tls, hidden_tls
 from kvorum.client.subscription import AsyncSubscription, check_callbacks
-from kvorum.client.transport.calls import only_reads
 from kvorum.client.transport.connection import options_for
 from kvorum.client.transport.session import ClientSession, ClientSettings
 from kvorum.client.transport.tracing import CallTracing, Tracer
-from kvorum.client.watch import AsyncWatch
-from kvorum.proto import rpc_pb2 as pb
 
 
 @final
 @guarded_async
-class AsyncClient:
+class AsyncClient(CoreClient):
     """A client of an etcd or Kvorum cluster.
 
         async with AsyncClient("localhost:2379") as etcd:
@@ -125,7 +102,7 @@ class AsyncClient:
         seconds = seconds_of(timeout, "timeout")
         if seconds is not None and seconds <= 0:
             raise ValueError(f"timeout={timeout} leaves no time for a call. Use timeout=None for no limit")
-        self._session = ClientSession(
+        session = ClientSession(
             ClientSettings(
                 addresses,
                 options_for(tls, addresses),
@@ -137,8 +114,8 @@ class AsyncClient:
                 namespace=encode(namespace),
             )
         )
-        self._session.may_get_password = True
-        self._timeout = seconds
+        session.may_get_password = True
+        super().__init__(session, seconds)
         self._is_copy = False
 
     def __repr__(self) -> str:
@@ -194,11 +171,6 @@ class AsyncClient:
         endpoints = hidden_urls(endpoints)
         await self._session.set_endpoints(parse_endpoints(endpoints, strict=True), self._timeout)
 
-    @property
-    def closed(self) -> bool:
-        """Whether the client was closed."""
-        return self._session.closed
-
     def with_timeout(self, seconds: Seconds | None) -> AsyncClient:
         """Return a client with another timeout: ``etcd.with_timeout(1).get("a")``.
 
@@ -213,114 +185,7 @@ class AsyncClient:
         client._session, client._timeout, client._is_copy = session, timeout_seconds, True
         return client
 
-    # -- keys ----------------------------------------------------------------------------------------------
-
-    async def get(self, key: Text, *, revision: int = 0, serializable: bool = False) -> KeyValue | None:
-        """Return a key with its value, or None if it does not exist.
-
-        Args:
-            key: The key.
-            revision: Return the key as it was at this revision. 0 means the latest.
-            serializable: Read from one member without a quorum, so the result may be stale.
-        """
-        if revision:
-            check_not_negative("revision", revision)
-        # ``Get`` would take a seventh of the call's time.
-        request = pb.RangeRequest(key=encode(key), revision=revision, serializable=serializable)
-        kvs = (await self._range(request)).kvs
-        return key_value(kvs[0]) if kvs else None
-
-    async def range(
-        self,
-        keys: Keys,
-        *,
-        limit: int = 0,
-        revision: int = 0,
-        sort_by: SortBy | None = None,
-        descending: bool = False,
-        keys_only: bool = False,
-        serializable: bool = False,
-    ) -> KeyValues:
-        """Return the keys of a range with their values, in one response. For very many keys, use ``scan``.
-
-        Args:
-            keys: A key, or a range: ``prefix("jobs/")``.
-            limit: The largest number of keys to return. 0 means no limit.
-            revision: Return the keys as they were at this revision. 0 means the latest.
-            sort_by: What to sort by. The default is the key.
-            descending: Sort in descending order.
-            keys_only: Leave out the values.
-            serializable: Read from one member without a quorum, so the result may be stale.
-        """
-        wanted = Get(keys, limit, revision, sort_by, descending, keys_only, serializable=serializable)
-        return key_values(await self._range(wanted.message()))
-
-    async def count(self, keys: Keys, *, revision: int = 0, serializable: bool = False) -> int:
-        """Return the number of keys in a range."""
-        wanted = Get(keys, revision=revision, count_only=True, serializable=serializable)
-        return (await self._range(wanted.message())).count
-
-    async def pages(
-        self, keys: Keys, *, page_size: int = limits.PAGE_KEYS, revision: int = 0, keys_only: bool = False
-    ) -> AsyncIterator[Sequence[KeyValue]]:
-        """Yield the keys of a range in parts, all as of the same revision.
-
-        Args:
-            keys: The range.
-            page_size: The largest number of keys in one part.
-            revision: The revision to read. 0 means the latest one when the iteration starts.
-            keys_only: Leave out the values.
-        """
-        check_range(keys)
-        check_not_negative("page_size", page_size)
-        start, end = key_range(keys)
-        while True:
-            wanted = Get(KeyRange(start, end), page_size, revision, keys_only=keys_only)
-            found = key_values(await self._range(wanted.message()))
-            if found:
-                yield found
-            if not found.more:
-                return
-            start = found[-1].key + b"\0"
-            revision = revision or found.revision
-
-    async def scan(
-        self, keys: Keys, *, page_size: int = limits.PAGE_KEYS, revision: int = 0, keys_only: bool = False
-    ) -> AsyncIterator[KeyValue]:
-        """Yield the keys of a range one by one. The arguments are those of ``pages``."""
-        async for page in self.pages(keys, page_size=page_size, revision=revision, keys_only=keys_only):
-            for kv in page:
-                yield kv
-
-    async def put(
-        self,
-        key: Text,
-        value: Text,
-        *,
-        lease: SupportsIndex = 0,
-        previous: bool = False,
-        ttl: Ttl | None = None,
-        keep_lease: bool = False,
-    ) -> PutResult:
-        """Set a key. Without ``lease``, ``ttl`` or ``keep_lease``, the key no longer expires.
-
-        Args:
-            key: The key.
-            value: The value. ``str`` is stored as UTF-8.
-            lease: The lease to attach the key to, or its ID.
-            previous: Return the key-value that is replaced.
-            ttl: Delete the key after this many seconds, by a lease of its own that is not renewed. The time
-                is rounded up to whole seconds, and to the members' minimum, which is 2 s by default.
-            keep_lease: Keep the key's present lease, and so its expiry. Raises KeyNotFoundError if the key
-                does not exist.
-        """
-        check_granted(lease)
-        request = pb.PutRequest(key=encode(key), value=encode(value), lease=index(lease), prev_kv=previous)
-        if keep_lease:
-            request.ignore_lease = True
-        if ttl is not None:
-            return put_result(await put_expiring(self._session, request, ttl, self._timeout))
-        return put_result(await self._session.call("KV/Put", request, pb.PutResponse, self._timeout))
+    # -- recipes -------------------------------------------------------------------------------------------
 
     async def create(
         self, key: Text, value: Text, *, lease: SupportsIndex = 0, ttl: Ttl | None = None
@@ -331,122 +196,6 @@ class AsyncClient:
         """
         check_granted(lease)
         return await create(self, key, value, index(lease), ttl)
-
-    async def get_json(self, key: Text, default: Any = None) -> Any:
-        """Return the value of a key, parsed as JSON, or ``default`` if the key does not exist."""
-        found = await self.get(key)
-        return default if found is None else found.json()
-
-    async def put_json(
-        self,
-        key: Text,
-        value: Any,
-        *,
-        lease: SupportsIndex = 0,
-        ttl: Ttl | None = None,
-        keep_lease: bool = False,
-    ) -> PutResult:
-        """Set a key to a value as JSON. Raises TypeError or ValueError if JSON cannot express it."""
-        return await self.put(
-            key, json.dumps(value, allow_nan=False), lease=lease, ttl=ttl, keep_lease=keep_lease
-        )
-
-    async def delete(self, keys: Keys, *, previous: bool = False) -> DeleteResult:
-        """Delete a key or a range. The result is true if there was something to delete.
-
-        Args:
-            keys: A key, or a range.
-            previous: Return what is deleted.
-        """
-        check_bounded(keys, "delete")
-        start, end = key_range(keys)
-        request = pb.DeleteRangeRequest(key=start, range_end=end, prev_kv=previous)
-        response = await self._session.call("KV/DeleteRange", request, pb.DeleteRangeResponse, self._timeout)
-        return delete_result(response)
-
-    async def txn(
-        self,
-        when: Sequence[Comparison] = (),
-        then: Sequence[Operation] = (),
-        otherwise: Sequence[Operation] = (),
-    ) -> TxnResult:
-        """Atomically execute ``then`` if all comparisons are true, and ``otherwise`` if not.
-
-            taken = await etcd.txn(when=[missing("lock")], then=[Put("lock", "me")])
-
-        Args:
-            when: Comparisons, such as ``version("a") == 1``.
-            then: ``Get``, ``Put``, ``Delete`` or ``Txn`` to execute if all comparisons are true.
-            otherwise: The operations to execute if a comparison is false.
-
-        Returns:
-            The results of the operations. It is true if all comparisons were true.
-        """
-        txn = Txn(when, then, otherwise)
-        try:
-            request = txn.message(self._session._settings.namespace)
-        except LowerBoundError:
-            request = None
-        if request is None:  # outside the handler, so that an error of the call has no misleading context
-            return await execute(self, txn)
-        repeatable = only_reads(request)
-        return txn_result(
-            await self._session.call("KV/Txn", request, pb.TxnResponse, self._timeout, repeatable=repeatable)
-        )
-
-    async def compact(self, revision: int, *, physical: bool = False) -> None:
-        """Compact the history, which discards the versions before a revision.
-
-        Args:
-            revision: The oldest revision that stays readable.
-            physical: Return when the space is free. The timeout then applies only to the connection.
-        """
-        if index(revision) < 0:
-            raise ValueError(f"revision={revision} does not count from the end. Pass the oldest one to keep")
-        request = pb.CompactionRequest(revision=revision, physical=physical)
-        call = self._session.call_slow if physical else self._session.call
-        await call("KV/Compact", request, pb.CompactionResponse, self._timeout)
-
-    # -- watches and leases --------------------------------------------------------------------------------
-
-    def watch(
-        self,
-        keys: Keys,
-        *,
-        start_revision: int = 0,
-        previous: bool = False,
-        puts: bool = True,
-        deletes: bool = True,
-        max_bytes: int = 0,
-    ) -> AsyncWatch:
-        """Return a watch for a key or a range. It begins now, and its block or first read raises any error.
-
-        The blocking client returns once the watch is active. With asyncio, the watch begins in the
-        background, and the event loop's writes to this cluster wait for it. Only entering its block also
-        guarantees that it sees what other processes write next; a watch that may have missed that logs a
-        warning.
-
-        Args:
-            keys: A key, or a range.
-            start_revision: The first revision whose changes to return. 0 means now, after the writes of this
-                client that have returned. To miss nothing after a ``range``, use its ``revision + 1``.
-            previous: Include the previous key-value in each event.
-            puts: Return puts.
-            deletes: Return deletions.
-            max_bytes: End with an EtcdError instead of reading a response that is larger. With 0, a response
-                above ``max_message_bytes`` is read in parts.
-        """
-        check_watch(keys, start_revision)
-        return AsyncWatch(
-            self._session,
-            keys,
-            start_revision,
-            previous=previous,
-            puts=puts,
-            deletes=deletes,
-            max_bytes=max_bytes,
-            timeout_seconds=self._timeout,
-        )
 
     async def on_change(
         self,
@@ -481,18 +230,6 @@ class AsyncClient:
         check_callbacks(callback, on_error)
         watch = watch_for_callback(self, keys, current, start_revision, previous, puts, deletes)
         return await AsyncSubscription._begin(watch, callback, on_error)
-
-    def lease(self, ttl: Ttl) -> AsyncLease:
-        """Return a lease that is granted by ``async with`` or ``grant``, and renewed until it is revoked.
-
-        For keys that should expire while this program runs, use ``put`` with ``ttl``, or ``leases.grant``.
-
-        Args:
-            ttl: How long the lease lives without a renewal, in seconds.
-        """
-        return AsyncLease(self._session, ttl, self._timeout)
-
-    # -- recipes -------------------------------------------------------------------------------------------
 
     def lock(
         self,
@@ -660,41 +397,6 @@ class AsyncClient:
     def roles(self) -> AsyncRoles:
         """The roles and their permissions."""
         return AsyncRoles(self._session, self._timeout)
-
-    # -- any other call ------------------------------------------------------------------------------------
-
-    async def call[R: Message](
-        self,
-        method: str,
-        request: Message,
-        response: type[R],
-        *,
-        repeatable: bool = False,
-        endpoint: str | None = None,
-    ) -> R:
-        """Make any gRPC call with a single response.
-
-        The client's namespace applies to ranges, puts, deletions, transactions and the keys of a lease. With
-        a namespace, other requests that name keys, such as those of the Lock service, raise ValueError.
-
-        Args:
-            method: ``KV/Range`` and the like. The package is ``etcdserverpb`` unless another is given.
-            request: The request message, from ``kvorum.proto``.
-            response: The class of the response.
-            repeatable: Whether the call only reads, so that it may be retried on another member.
-            endpoint: The member to call, or None for any.
-        """
-        endpoint = hidden_urls(endpoint)
-        return await self._session.call(
-            method, request, response, self._timeout, repeatable=repeatable, endpoint=endpoint
-        )
-
-    def _held(self, condition: Comparison) -> Comparison:
-        """Return a condition about a recipe's own key, which clients with another namespace refuse."""
-        return Comparison(condition.message, namespace=self._session._settings.namespace)
-
-    async def _range(self, request: pb.RangeRequest) -> pb.RangeResponse:
-        return await self._session.call("KV/Range", request, pb.RangeResponse, self._timeout, repeatable=True)
 
 
 def _check_identity(user: str, password: str, token: str) -> None:

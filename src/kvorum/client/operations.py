@@ -209,7 +209,7 @@ def _fill_operation(request: pb.RequestOp, item: Operation, namespace: bytes | N
 
 @final
 class LowerBoundError(ValueError):
-    """A transaction is not one request, because it compares a value by ``>=``. See ``lower_bounds.py``."""
+    """A transaction is not one request, because it compares a value by ``>=``. See ``core.py``."""
 
 
 def _comparison(item: object, namespace: bytes | None) -> pb.Compare:

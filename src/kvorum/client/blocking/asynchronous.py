@@ -26,7 +26,11 @@ from kvorum.client.keys import Keys, Text
 from kvorum.client.mistakes import (
     OMITTED,
 )
-from kvorum.client.operations import Comparison, Operation, SortBy
+from kvorum.client.operations import (
+    Comparison,
+    Operation,
+    SortBy,
+)
 from kvorum.client.recipes.current import watch_for_callback
 from kvorum.client.recipes.transaction import transact_blocking
 from kvorum.client.results import (

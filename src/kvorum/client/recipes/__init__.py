@@ -7,6 +7,7 @@
     barrier.py        clients that wait until another one releases them
     registry.py       the running instances of a service
     cached.py         a mapping that follows the keys under a prefix
+    current.py        callbacks that begin with the present keys
     transaction.py    reads and writes as if no other client existed
 
 ``waiting.py`` has the one way in which all of them wait, also during an outage. ``leases.py`` gives a lease

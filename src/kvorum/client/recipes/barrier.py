@@ -2,12 +2,12 @@
 
 from typing import Final, final
 
+from kvorum.client.core import CoreClient
 from kvorum.client.expiry import Seconds
 from kvorum.client.keys import Text, encode
 from kvorum.client.operations import Delete, Get, Put, missing, value
 from kvorum.client.recipes.waiting import Wait, is_deletion, shown
 from kvorum.client.results import KeyValues
-lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final
@@ -25,7 +25,7 @@ class AsyncBarrier:
     Its key has no value. If one with a value has the name, the methods leave it alone and raise ValueError.
     """
 
-    def __init__(self, client: AsyncClient, name: Text) -> None:
+    def __init__(self, client: CoreClient, name: Text) -> None:
         self._client: Final = client
         self._name: Final = encode(name)
         self._has_worked = False

@@ -4,6 +4,7 @@ from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import Any, Final, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.expiry import Seconds, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.interruptions.signals import Finalizer
@@ -11,7 +12,6 @@ from kvorum.client.keys import Text
 from kvorum.client.recipes.mirror import Mirror
 from kvorum.client.recipes.waiting import Wait, now
 from kvorum.runtime.backoff import backoff
-lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final
@@ -49,7 +49,7 @@ class AsyncCached[T](Mapping[str, T]):
 
     def __init__(
         self,
-        client: AsyncClient,
+        client: CoreClient,
         start: Text,
         decode: Callable[[bytes], T],
         wait_seconds: Seconds | None = None,

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
 from kvorum.client.keys import KeyRange, Keys
 from kvorum.client.mistakes import check_watch
@@ -12,10 +13,9 @@ from kvorum.client.transport.calls import ClientStream
 from kvorum.client.watch import AsyncWatch
 from kvorum.errors import UNAVAILABLE
 from kvorum.proto import rpc_pb2 as pb
-lazy from kvorum.client.asynchronous import AsyncClient
 
 
-async def read_all(client: AsyncClient, keys: KeyRange) -> tuple[int, list[KeyValue]]:
+async def read_all(client: CoreClient, keys: KeyRange) -> tuple[int, list[KeyValue]]:
     """Return the store's revision and the keys as of it, which are read in pages."""
     first = await client.range(keys, limit=limits.PAGE_KEYS)
     found = list(first)
@@ -29,7 +29,7 @@ async def read_all(client: AsyncClient, keys: KeyRange) -> tuple[int, list[KeyVa
 class CurrentWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
     """A watch that reads its keys before each stream, and returns the differences as events."""
 
-    def __init__(self, client: AsyncClient, keys: Keys, *, previous: bool, puts: bool, deletes: bool) -> None:
+    def __init__(self, client: CoreClient, keys: Keys, *, previous: bool, puts: bool, deletes: bool) -> None:
         super().__init__(
             client._session, keys, 1, previous=False, puts=True, deletes=True, max_bytes=0,
             timeout_seconds=client._timeout,
@@ -77,7 +77,7 @@ class CurrentWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
 
 
 def watch_for_callback(
-    client: AsyncClient,
+    client: CoreClient,
     keys: Keys,
     current: bool,
     start_revision: int,

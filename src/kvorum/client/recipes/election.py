@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, final
 
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import CompactedError, FutureRevisionError
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
@@ -17,7 +18,6 @@ from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.results import Event, KeyValue, KeyValues, key_values
 from kvorum.client.threads import forks
 from kvorum.proto import rpc_pb2 as pb
-lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final
@@ -46,7 +46,7 @@ class AsyncElection:
 
     def __init__(
         self,
-        client: AsyncClient,
+        client: CoreClient,
         name: Text,
         ttl: Ttl,
         wait_seconds: Seconds | None = None,
@@ -289,7 +289,7 @@ class AsyncLeaders:
     but never the last one. While there is no leader, or it cannot read the election, it waits.
     """
 
-    def __init__(self, client: AsyncClient, name: Text, *, skips: bool = True) -> None:
+    def __init__(self, client: CoreClient, name: Text, *, skips: bool = True) -> None:
         self._client: Final = client
         self._name: Final = name
         self._skips: Final = skips

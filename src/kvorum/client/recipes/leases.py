@@ -7,19 +7,19 @@ from contextlib import suppress
 from typing import Final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
 from kvorum.client.expiry import Seconds, seconds_of
 from kvorum.client.recipes.waiting import is_outage, may_pass, now
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
-lazy from kvorum.client.asynchronous import AsyncClient
 lazy from kvorum.client.lease import AsyncLease
 
 _LOGGER: Final = logging.getLogger(__name__)
 
 
-async def revoke_now(client: AsyncClient, lease: AsyncLease) -> None:
+async def revoke_now(client: CoreClient, lease: AsyncLease) -> None:
     """Delete a lease and its keys, within the timeout of this client. Raises EtcdError if that fails."""
     if lease._grant is not None and not lease._inherited:
         client._session.renewals.remove(lease._grant)
@@ -28,7 +28,7 @@ async def revoke_now(client: AsyncClient, lease: AsyncLease) -> None:
             await client.call("Lease/LeaseRevoke", request, pb.LeaseRevokeResponse, repeatable=True)
 
 
-async def revoke(client: AsyncClient, lease: AsyncLease, seconds: float | None = None) -> None:
+async def revoke(client: CoreClient, lease: AsyncLease, seconds: float | None = None) -> None:
     """Delete a lease and its keys. During an outage, the client retries in the background until it is closed.
 
     A cluster that restarts gives each lease its whole time again, so the keys would block others for that
@@ -53,7 +53,7 @@ async def revoke(client: AsyncClient, lease: AsyncLease, seconds: float | None =
                 await tried.wait()
 
 
-async def _retry(client: AsyncClient, lease: AsyncLease, tried: asyncio.Event) -> None:
+async def _retry(client: CoreClient, lease: AsyncLease, tried: asyncio.Event) -> None:
     refusals, expiry = 0, now() + lease.ttl  # a cluster that refuses still lets the lease expire
     while True:
         try:
@@ -83,7 +83,7 @@ def checked_hold(hold_seconds: Seconds | None) -> float | None:
     return None if seconds == math.inf else seconds
 
 
-def stop_renewing(client: AsyncClient, lease: AsyncLease, subject: str, seconds: float) -> None:
+def stop_renewing(client: CoreClient, lease: AsyncLease, subject: str, seconds: float) -> None:
     """End a hold that has reached its limit.
 
     The lease is left to expire instead of being revoked, so that its holder can stop before another begins.

@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Final, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, PermissionDeniedError, UnavailableError
 from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.signals import discard_task
@@ -26,7 +27,6 @@ from kvorum.client.threads import forks
 from kvorum.client.transport.renewals import clock
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
-lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
 _GENERATED_ID: Final = re.compile(rb"[1-9a-f][0-9a-f]{13,14}|[1-7][0-9a-f]{15}")
@@ -39,7 +39,7 @@ def keys_of(name: Text) -> KeyRange:
 
 
 async def read_line(
-    client: AsyncClient, name: Text, limit: int = 0, *, revision: int = 0, up_to: int = 0
+    client: CoreClient, name: Text, limit: int = 0, *, revision: int = 0, up_to: int = 0
 ) -> pb.RangeResponse:
     """Return the oldest places of a line, or the youngest ones whose token is at most ``up_to``.
 
@@ -73,7 +73,7 @@ class Place:
     """A client's place in a line, from ``take`` to ``leave``."""
 
     def __init__(
-        self, client: AsyncClient, name: Text, ttl: Ttl, *, turns: int = 1, kind: str = "lock"
+        self, client: CoreClient, name: Text, ttl: Ttl, *, turns: int = 1, kind: str = "lock"
     ) -> None:
         """Create a place.
 
@@ -265,7 +265,7 @@ class Place:
                 continue
         return "its lease was not renewed in time"
 
-    async def _confirm(self, client: AsyncClient) -> KeyValues | None:
+    async def _confirm(self, client: CoreClient) -> KeyValues | None:
         """Return ``_older``. After a refusal, renewals may still succeed, but a deletion would go unseen."""
         try:
             older = await self._older(client)
@@ -294,7 +294,7 @@ class Place:
             # A read of the line in each period of the lease shows whether the own key still exists.
             await wait.change(keys, older.revision, self._lease.remaining, wanted=is_deletion)
 
-    async def _older_or_join(self, client: AsyncClient) -> KeyValues:
+    async def _older_or_join(self, client: CoreClient) -> KeyValues:
         """Return the keys in front of the client's. If that one is missing, join the line first."""
         for _ in range(limits.RETRIES):
             try:
@@ -311,7 +311,7 @@ class Place:
             self.token = 0
         raise lost(f"Each new key for {self.subject} was deleted at once, or its lease has expired.")
 
-    async def _join(self, client: AsyncClient) -> None:
+    async def _join(self, client: CoreClient) -> None:
         """Get a new lease, and create the key. Repeat that if the lease has expired meanwhile.
 
         The former lease is revoked first. That removes a key whose creation had an unknown outcome, and makes
@@ -324,7 +324,7 @@ class Place:
                 return
         raise lost_at_once(self.subject)
 
-    async def _create(self, client: AsyncClient) -> bool:
+    async def _create(self, client: CoreClient) -> bool:
         """Create the key. Its name is new each time, so the members may get the request twice."""
         await self._lease.grant()
         key = self.key
@@ -338,7 +338,7 @@ class Place:
         self.token = found[0].create_revision if isinstance(found, KeyValues) else created.revision
         return True
 
-    async def _older(self, client: AsyncClient) -> KeyValues | None:
+    async def _older(self, client: CoreClient) -> KeyValues | None:
         """Return the youngest keys in front of the client's, or None if that one is gone.
 
         It returns at most as many keys as there are turns: with fewer, it is the client's turn.

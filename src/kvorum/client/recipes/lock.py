@@ -5,6 +5,7 @@ import weakref
 from typing import Final, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import WaitTimeoutError, cleanup_errors
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
@@ -17,7 +18,6 @@ from kvorum.client.recipes.waiting import Wait, checked_wait, shown
 from kvorum.client.results import KeyValues, key_values
 from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
-lazy from kvorum.client.asynchronous import AsyncClient
 
 _OWNED: Final[weakref.WeakValueDictionary[tuple[int, bytes], AsyncLock]] = weakref.WeakValueDictionary()
 """The locks that this process has, by the identity of the client's session and the name."""
@@ -55,7 +55,7 @@ class AsyncLock:
 
     def __init__(
         self,
-        client: AsyncClient,
+        client: CoreClient,
         name: Text,
         ttl: Ttl,
         value: Text = "",

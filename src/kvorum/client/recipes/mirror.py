@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Final, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
 from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.signals import acquire
@@ -22,7 +23,6 @@ from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.watch import AsyncWatch
 from kvorum.client.watching.progress import keep_current
 from kvorum.errors import CANCELLED
-lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
 _CONFIRMED_SECONDS: Final = 0.1
@@ -75,7 +75,7 @@ class Mirror[T]:
     members confirm the entries first.
     """
 
-    def __init__(self, client: AsyncClient, start: Text, decode: Callable[[bytes], T]) -> None:
+    def __init__(self, client: CoreClient, start: Text, decode: Callable[[bytes], T]) -> None:
         self._client: Final = client
         self._prefix: Final = encode(start)
         self._range: Final[KeyRange] = prefix(start)
@@ -165,7 +165,7 @@ class Mirror[T]:
         finally:
             lock.release()
 
-    async def start(self, client: AsyncClient) -> None:
+    async def start(self, client: CoreClient) -> None:
         """Read the keys, and follow them from now on."""
         for _ in range(limits.RETRIES):
             with suppress(CompactedError):  # by another client, between two pages
@@ -215,7 +215,7 @@ class Mirror[T]:
             return False
         return True
 
-    async def check(self, client: AsyncClient) -> int:
+    async def check(self, client: CoreClient) -> int:
         """Return the store's revision. If the entries are still the same then, ``revision`` grows to it.
 
         A watch tells nothing while its keys do not change. But if the store has as many keys as the mirror,
@@ -303,7 +303,7 @@ class Mirror[T]:
             raise RuntimeError("after a fork, this mapping is out of date: use `await mapping.wait()` first")
         portal.run(self.resume())
 
-    async def _load(self, client: AsyncClient) -> None:
+    async def _load(self, client: CoreClient) -> None:
         """Read all keys as of one revision."""
         before = self.revision
         revision, found = await read_all(client, self._range)

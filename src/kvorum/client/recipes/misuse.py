@@ -10,12 +10,12 @@ import threading
 import weakref
 from typing import Final
 
+from kvorum.client.core import CoreClient
 from kvorum.client.expiry import Seconds, Ttl, ttl_seconds
 from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.recipes.leases import checked_hold
 from kvorum.client.recipes.waiting import checked_wait
 from kvorum.client.threads.portal import TAKING_THREAD
-lazy from kvorum.client.asynchronous import AsyncClient
 lazy from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
@@ -45,7 +45,7 @@ def check_recipe(
         raise type(error)(f"{error}. Leave it out for the default: {example}") from None
 
 
-def log_once(client: AsyncClient, text: str, *arguments: object) -> None:
+def log_once(client: CoreClient, text: str, *arguments: object) -> None:
     """Log a warning, unless the client has logged the same text before, with any arguments."""
     logged = _LOGGED.setdefault(client._session, set())
     if text not in logged:
@@ -53,7 +53,7 @@ def log_once(client: AsyncClient, text: str, *arguments: object) -> None:
         _LOGGER.warning(text, *arguments)
 
 
-def warn_if_unused(client: AsyncClient, text: str, subject: str) -> Finalizer:
+def warn_if_unused(client: CoreClient, text: str, subject: str) -> Finalizer:
     """Return what logs a warning if it is freed before its recipe is used, as Python does for a coroutine.
 
     ``text`` has ``%s`` for the subject.

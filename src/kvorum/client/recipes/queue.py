@@ -12,6 +12,7 @@ from operator import index
 from typing import Any, Final, SupportsIndex, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import (
     DeadlineExceededError,
     EtcdError,
@@ -39,7 +40,6 @@ from kvorum.client.transport.renewals import clock
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.backoff import backoff
-lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
 _LOST: Final = "The job was lost before its block ended, so the item stays unless the block has deleted it."
@@ -74,7 +74,7 @@ class AsyncQueue:
     about 5 seconds. The members need a ``--max-txn-ops`` of at least 32.
     """
 
-    def __init__(self, client: AsyncClient, name: Text) -> None:
+    def __init__(self, client: CoreClient, name: Text) -> None:
         self._client: Final = client
         self._tickets: Final = Tickets(client, name)
         self._search: Final = Search(self._tickets)
@@ -290,7 +290,7 @@ class AsyncQueue:
         return next(iter(tickets.parse(await self._client.range(tickets.key("failed", name)))), None)
 
     async def _delete(
-        self, free: Sequence[Ticket], worker: IdleWorker, _: AsyncClient
+        self, free: Sequence[Ticket], worker: IdleWorker, _: CoreClient
     ) -> KeyValue | EtcdError | None:
         """Delete the first of some items that is still free. After a cancellation, put it back.
 
@@ -519,7 +519,7 @@ class AsyncJob:
         return item is not None
 
     async def _take_first(
-        self, free: Sequence[Ticket], worker: IdleWorker, client: AsyncClient
+        self, free: Sequence[Ticket], worker: IdleWorker, client: CoreClient
     ) -> KeyValue | None:
         """Try to get one of some items. The lease begins with the first attempt, not with the wait."""
         if not free[0].item:
@@ -549,7 +549,7 @@ class AsyncJob:
             return None
         raise lost_at_once(self._tickets.subject)
 
-    async def _replace_claim(self, client: AsyncClient) -> None:
+    async def _replace_claim(self, client: CoreClient) -> None:
         if self._claim.may_have_item:
             await self._claim.give_up(client, self._untouched)
         await self._claim.close(self._untouched, 0)
@@ -569,22 +569,22 @@ class AsyncJob:
 
     # -- where the ticket goes if the item is not done -----------------------------------------------------
 
-    async def _untouched(self, _client: AsyncClient, ticket: Ticket, _revision: int) -> Put:
+    async def _untouched(self, _client: CoreClient, ticket: Ticket, _revision: int) -> Put:
         return self._tickets.ready(ticket._replace(attempts=ticket.attempts - 1))
 
-    async def _released(self, seconds: float, client: AsyncClient, ticket: Ticket, revision: int) -> Put:
+    async def _released(self, seconds: float, client: CoreClient, ticket: Ticket, revision: int) -> Put:
         ticket = ticket._replace(attempts=ticket.attempts - 1, stops=ticket.stops + 1)
         if ticket.stops > limits.QUEUE_STOPS_IN_PLACE:
             seconds = max(seconds, limits.QUEUE_FIRST_RETRY_SECONDS)
         due = await self._queue._search.clock.due(client, seconds)
         return self._tickets.ready(ticket.behind(revision) if due else ticket, due)
 
-    async def _stopped(self, reason: str, client: AsyncClient, ticket: Ticket, revision: int) -> Put:
+    async def _stopped(self, reason: str, client: CoreClient, ticket: Ticket, revision: int) -> Put:
         if ticket.stops >= limits.QUEUE_FREE_STOPS:
             return await self._failed(reason, client, ticket, revision)
         return await self._released(0, client, ticket, revision)
 
-    async def _failed(self, reason: str, client: AsyncClient, ticket: Ticket, revision: int) -> Put:
+    async def _failed(self, reason: str, client: CoreClient, ticket: Ticket, revision: int) -> Put:
         if ticket.attempts >= ticket.limit:
             return await self._rejected(reason, client, ticket, revision)
         if (seconds := self._retry_seconds) is None:
@@ -594,7 +594,7 @@ class AsyncJob:
             ticket.behind(revision), await self._queue._search.clock.due(client, seconds)
         )
 
-    async def _rejected(self, reason: str, _client: AsyncClient, ticket: Ticket, _revision: int) -> Put:
+    async def _rejected(self, reason: str, _client: CoreClient, ticket: Ticket, _revision: int) -> Put:
         key = shown(self._tickets.key("data", ticket.item))
         _LOGGER.warning("%s is set aside after %d attempts", key, ticket.attempts)
         return self._tickets.failed(ticket, reason)

@@ -7,19 +7,19 @@ import asyncio
 from collections.abc import Iterator
 from typing import Final, final
 
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import ConflictError
 from kvorum.client.keys import EVERYTHING, KeyRange
 from kvorum.client.operations import Comparison, missing, mod_revision, value
 from kvorum.client.results import KeyValue
 from kvorum.errors import ABORTED
-lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final
 class Reads:
     """The reads of one attempt, all as of one revision."""
 
-    def __init__(self, client: AsyncClient) -> None:
+    def __init__(self, client: CoreClient) -> None:
         self._client: Final = client
         self._ranges: Final[dict[KeyRange, list[KeyValue]]] = {}
         self._connections: list[object] = []

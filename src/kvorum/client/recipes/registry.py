@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Final, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.background import Background
@@ -20,7 +21,6 @@ from kvorum.client.recipes.misuse import check_recipe, warn_if_unused
 from kvorum.client.recipes.waiting import Wait, checked_wait, shown
 from kvorum.client.results import Event
 from kvorum.client.transport.deadlines import refusal_seconds
-lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
 
@@ -57,7 +57,7 @@ class AsyncRegistry:
     The keys are those of ``naming/endpoints`` of etcd's Go client, so gRPC clients in Go find the instances.
     """
 
-    def __init__(self, client: AsyncClient, name: Text) -> None:
+    def __init__(self, client: CoreClient, name: Text) -> None:
         self._client: Final = client
         self._prefix: Final = encode(name) + b"/"
 
@@ -102,7 +102,7 @@ class AsyncRegistration:
     """An instance of a service, registered from the beginning of the block to its end."""
 
     def __init__(
-        self, client: AsyncClient, key: bytes, value: str, ttl: Ttl, wait_seconds: Seconds | None = None
+        self, client: CoreClient, key: bytes, value: str, ttl: Ttl, wait_seconds: Seconds | None = None
     ) -> None:
         self._client: Final = client
         self._key: Final = key
@@ -148,7 +148,7 @@ class AsyncRegistration:
             self._keeper.cancel()
         await revoke(self._client, self._lease, limits.WAIT_OVERRUN_SECONDS)
 
-    async def _register(self, client: AsyncClient) -> None:
+    async def _register(self, client: CoreClient) -> None:
         """Put the key. A lost lease is revoked afterwards, so that a key which still exists stays listed."""
         for _ in range(limits.RETRIES):
             former = None

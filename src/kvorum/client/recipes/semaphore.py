@@ -3,6 +3,7 @@
 from typing import Final, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import WaitTimeoutError
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
@@ -13,7 +14,6 @@ from kvorum.client.recipes.misuse import caller, is_caller, warn_if_unused
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.threads import forks
 from kvorum.errors import DEADLINE_EXCEEDED
-lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final
@@ -38,7 +38,7 @@ class AsyncSemaphore:
 
     def __init__(
         self,
-        client: AsyncClient,
+        client: CoreClient,
         name: Text,
         count: int,
         ttl: Ttl,

@@ -1,9 +1,7 @@
 """Transactions that read, compute and write, as if no other client existed."""
 
-import asyncio
 import inspect
 import json
-import random
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import count
@@ -11,6 +9,7 @@ from operator import index
 from typing import Any, Final, Self, SupportsIndex, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient, pause_after_conflict
 from kvorum.client.errors import (
     CompactedError,
     ConditionFailedError,
@@ -28,8 +27,6 @@ from kvorum.client.operations import Comparison, Delete, Put, Txn
 from kvorum.client.recipes.reads import Reads, includes
 from kvorum.client.results import KeyValue
 from kvorum.errors import ABORTED, ERR_TOO_MANY_OPS, FAILED_PRECONDITION
-from kvorum.runtime.backoff import backoff
-lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final
@@ -44,7 +41,7 @@ class AsyncTransaction:
     counts as its keys and one more. Each condition in ``when`` lowers both limits by one.
     """
 
-    def __init__(self, client: AsyncClient, attempts: int, when: Sequence[Comparison] = ()) -> None:
+    def __init__(self, client: CoreClient, attempts: int, when: Sequence[Comparison] = ()) -> None:
         self._when: Final = when
         self._client: Final = client
         self._attempts: Final = attempts
@@ -257,7 +254,7 @@ class _NewLease(int):
         return new
 
 
-async def create(client: AsyncClient, key: Text, value: Text, lease: int, ttl: Ttl | None) -> bool:
+async def create(client: CoreClient, key: Text, value: Text, lease: int, ttl: Ttl | None) -> bool:
     """Do the work of ``AsyncClient.create``. If the key exists, that costs one read, and no lease."""
     data, chosen = encode(value), lease if ttl is None else _NewLease.instead_of(lease, ttl)
 
@@ -267,17 +264,11 @@ async def create(client: AsyncClient, key: Text, value: Text, lease: int, ttl: T
         txn.put(key, data, lease=chosen)
         return True
 
-    return await client.transact(put_if_missing)
-
-
-async def pause_after_conflict(attempt: int) -> None:
-    """Wait for a random time, so that the clients of a conflict do not meet again."""
-    longest = backoff(attempt, limits.FIRST_CONFLICT_SECONDS, limits.LONGEST_CONFLICT_SECONDS)
-    await asyncio.sleep(random.uniform(0, longest))
+    return await transact(client, put_if_missing, (), limits.TRANSACTION_ATTEMPTS)
 
 
 async def transact[T](
-    client: AsyncClient,
+    client: CoreClient,
     function: Callable[[AsyncTransaction], Awaitable[T]],
     when: Sequence[Comparison],
     attempts: int,
@@ -302,7 +293,7 @@ async def transact[T](
 
 
 def transact_blocking[T](
-    client: AsyncClient,
+    client: CoreClient,
     function: Callable[[AsyncTransaction], T],
     when: Sequence[Comparison],
     attempts: int,

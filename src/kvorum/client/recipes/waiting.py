@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Final, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import (
     CompactedError,
     ConditionFailedError,
@@ -30,7 +31,6 @@ from kvorum.client.results import Event
 from kvorum.client.transport.connection import NO_TLS
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.transport.ends import is_unavailable
-lazy from kvorum.client.asynchronous import AsyncClient
 lazy from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
@@ -71,7 +71,7 @@ def shown(name: Text) -> str:
     return f"{_CREDENTIALS.sub('<hidden>@', text)!r:.200}"  # the address of an instance may be a URL
 
 
-def is_outage(client: AsyncClient, error: EtcdError) -> bool:
+def is_outage(client: CoreClient, error: EtcdError) -> bool:
     """Return whether waiting may cure an error."""
     if client.closed or _has_wrong_tls(client) or client._session.channel.was_always_mixed(error):
         return False
@@ -83,7 +83,7 @@ def may_pass(session: ClientSession, error: EtcdError) -> bool:
     return not (session.closed or isinstance(error, _RESULTS) or is_oversized(error))
 
 
-def _has_wrong_tls(client: AsyncClient) -> bool:
+def _has_wrong_tls(client: CoreClient) -> bool:
     """Return whether the settings for TLS have never fitted any member. A later failure may be a rotation."""
     return all(
         endpoint.wrong_tls or (endpoint.connection is None and _TLS_REFUSAL.search(endpoint.problem))
@@ -104,7 +104,7 @@ class Wait:
 
     def __init__(
         self,
-        client: AsyncClient,
+        client: CoreClient,
         subject: str,
         wait_seconds: Seconds | None = None,
         *,
@@ -126,20 +126,21 @@ class Wait:
         return now() >= self.until
 
     @property
-    def client(self) -> AsyncClient:
+    def client(self) -> CoreClient:
         """The client for the next call, with a timeout that ends soon after the limit."""
         timeout = self._client._timeout
         if self.until == math.inf and timeout is not None:
             return self._client
         left = max(0.0, self.until - now()) + limits.WAIT_OVERRUN_SECONDS
-        return self._client.with_timeout(min(left, limits.CALL_SECONDS if timeout is None else timeout))
+        seconds = min(left, limits.CALL_SECONDS if timeout is None else timeout)
+        return CoreClient(self._client._session, seconds)
 
     @property
     def cleanup_seconds(self) -> float:
         """How long a failed wait waits for its cleanup, which then continues in the background."""
         return 0.0 if self.in_outage else limits.WAIT_OVERRUN_SECONDS
 
-    async def outlast[T](self, step: Callable[[AsyncClient], Awaitable[T]]) -> T:
+    async def outlast[T](self, step: Callable[[CoreClient], Awaitable[T]]) -> T:
         """Return the result of a step, which must be safe to repeat after a write with an unknown outcome.
 
         Raises:

@@ -8,12 +8,12 @@ from functools import partial
 from operator import attrgetter
 from typing import Final, final
 
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import CompactedError, PermissionDeniedError
 from kvorum.client.operations import Get, Txn, missing
 from kvorum.client.recipes.queueing.search import Search
 from kvorum.client.recipes.queueing.tickets import CLAIM, Ticket, Tickets, batches, ranges
 from kvorum.client.results import KeyValue
-lazy from kvorum.client.asynchronous import AsyncClient
 
 _RESTING: Final = ("ready", "later", "failed")
 
@@ -33,14 +33,14 @@ class QueueCounts:
     """Items that are set aside."""
 
 
-async def counts(client: AsyncClient, search: Search) -> QueueCounts:
+async def counts(client: CoreClient, search: Search) -> QueueCounts:
     """Count the items. That reads their keys only if a program has deleted some, or there are old ones."""
     with suppress(CompactedError):
         return await _counts(client, search)
     return await _counts(client, search)
 
 
-async def _counts(client: AsyncClient, search: Search) -> QueueCounts:
+async def _counts(client: CoreClient, search: Search) -> QueueCounts:
     tickets, old = search.tickets, search.old
     counted = (old.items, old.aside, *map(tickets.keys, ("data", *_RESTING)))
     reads = [Get(search.clock.key), Get(tickets.keys("running")), *(Get(k, count_only=True) for k in counted)]
@@ -66,7 +66,7 @@ async def _counts(client: AsyncClient, search: Search) -> QueueCounts:
     return QueueCounts(found["ready"] + overdue, found["later"] - overdue, found["running"], found["failed"])
 
 
-async def failed(client: AsyncClient, search: Search) -> list[KeyValue]:
+async def failed(client: CoreClient, search: Search) -> list[KeyValue]:
     """Return the items that are set aside, in the order of the queue."""
     tickets = search.tickets
     listed = tickets.parse([kv async for kv in client.scan(tickets.keys("failed"))])
@@ -76,7 +76,7 @@ async def failed(client: AsyncClient, search: Search) -> list[KeyValue]:
 
 
 async def _with_data(
-    client: AsyncClient,
+    client: CoreClient,
     tickets: Tickets,
     listed: Sequence[Ticket],
     revision: int = 0,
@@ -91,7 +91,7 @@ async def _with_data(
     return items
 
 
-async def _remove(client: AsyncClient, tickets: Tickets, unused: Sequence[Ticket]) -> None:
+async def _remove(client: CoreClient, tickets: Tickets, unused: Sequence[Ticket]) -> None:
     async def remove(batch: Sequence[Ticket], id_lease: int) -> None:
         each = []
         for one in batch:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any, Final, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError
 from kvorum.client.expiry import Ttl
 from kvorum.client.operations import Comparison, Delete, Get, Operation, Put, Txn, lease_of, missing, version
@@ -19,10 +20,9 @@ from kvorum.client.recipes.queueing.tickets import CLAIM, Ticket, Tickets, reads
 from kvorum.client.recipes.waiting import is_deletion
 from kvorum.client.results import KeyValue, txn_result
 from kvorum.proto import rpc_pb2 as pb
-lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
-type Outcome = Callable[["AsyncClient", Ticket, int], Awaitable[Put]]
+type Outcome = Callable[[CoreClient, Ticket, int], Awaitable[Put]]
 """Returns the next place of a running ticket. The number is the present revision."""
 
 
@@ -30,7 +30,7 @@ type Outcome = Callable[["AsyncClient", Ticket, int], Awaitable[Put]]
 class Claim:
     """A lease, and the item that is taken with it. It must end with ``close``."""
 
-    def __init__(self, client: AsyncClient, tickets: Tickets, ttl: Ttl) -> None:
+    def __init__(self, client: CoreClient, tickets: Tickets, ttl: Ttl) -> None:
         self._client: Final = client
         self._tickets: Final = tickets
         self.lease: Final = client.lease(ttl)
@@ -50,7 +50,7 @@ class Claim:
         return self._tickets.key("running", f"{self.lease.id % 2**64:016x}")
 
     async def take(
-        self, client: AsyncClient, free: Sequence[Ticket], limit: int, also: Sequence[Operation]
+        self, client: CoreClient, free: Sequence[Ticket], limit: int, also: Sequence[Operation]
     ) -> tuple[Ticket, KeyValue | None] | None:
         """Take the first of some items that is still free, and count the attempt. It may be repeated.
 
@@ -94,7 +94,7 @@ class Claim:
 
         self._watching = asyncio.get_running_loop().call_later(limits.UNWATCHED_SECONDS, begin)
 
-    async def finish(self, client: AsyncClient) -> bool:
+    async def finish(self, client: CoreClient) -> bool:
         """Delete the item if it is this worker's. The claim stays, so a repetition has the same result."""
         ticket = self.ticket
         assert ticket is not None
@@ -107,7 +107,7 @@ class Claim:
         self.may_have_item = not is_done
         return is_done
 
-    async def give_up(self, client: AsyncClient, outcome: Outcome) -> bool:
+    async def give_up(self, client: CoreClient, outcome: Outcome) -> bool:
         """Move the ticket on. Return False if another worker has certainly done so."""
         if self.ticket is None:  # ``take`` may be under way, and this write lets it fail unless it is applied
             with suppress(LeaseNotFoundError, NoSpaceError):  # then it fails as well

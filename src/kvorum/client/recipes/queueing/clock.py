@@ -14,13 +14,14 @@ from contextlib import suppress
 from typing import Final, NamedTuple, final
 
 from kvorum.client import limits
+from kvorum.client.admin import AsyncLeases
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import LeaseNotFoundError
 from kvorum.client.expiry import grant
 from kvorum.client.operations import Delete, Put, missing, mod_revision
 from kvorum.client.recipes.queueing.tickets import Tickets
 from kvorum.client.results import KeyValue
 from kvorum.proto import rpc_pb2 as pb
-lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final
@@ -47,7 +48,7 @@ class _Record(NamedTuple):
         """Return the value that records a time."""
         return f"{self.lease} {self.start} {now} {self.term} {math.ceil(time.time())}"
 
-    async def read(self, client: AsyncClient) -> tuple[int, bool]:
+    async def read(self, client: CoreClient) -> tuple[int, bool]:
         """Return the time, and whether the lease goes on measuring it."""
         age, term = await _age(client, self.lease)
         if age >= 0 and term == self.term and self.start + age >= self.recent:
@@ -63,17 +64,17 @@ class Clock:
         self.key: Final = tickets.root + b"clock"
         self._later: Final = tickets.keys("later")
 
-    async def due(self, client: AsyncClient, seconds: float) -> int:
+    async def due(self, client: CoreClient, seconds: float) -> int:
         """Return when a delay ends that begins now, or 0 for no delay. A part of this second has passed."""
         if not seconds:
             return 0
         return await self.now(client, await client.get(self.key), is_needed=True) + math.ceil(seconds) + 1
 
-    async def peek(self, client: AsyncClient, stored: KeyValue) -> int:
+    async def peek(self, client: CoreClient, stored: KeyValue) -> int:
         """Return the time without writing."""
         return (await _Record.of(stored).read(client))[0]
 
-    async def now(self, client: AsyncClient, stored: KeyValue | None, *, is_needed: bool = False) -> int:
+    async def now(self, client: CoreClient, stored: KeyValue | None, *, is_needed: bool = False) -> int:
         """Return the time, and keep the clock going. Unless it ``is_needed``, remove one that is unused."""
         while True:
             record = _Record.of(stored)
@@ -99,7 +100,7 @@ class Clock:
             stored = await client.get(self.key)
 
 
-async def _age(client: AsyncClient, lease: int) -> tuple[int, int]:
+async def _age(client: CoreClient, lease: int) -> tuple[int, int]:
     """Return the whole seconds since a leader has granted or taken over a lease, or -1, and the Raft term."""
     if not lease:
         return -1, 0
@@ -108,7 +109,7 @@ async def _age(client: AsyncClient, lease: int) -> tuple[int, int]:
     return -1 if found.TTL < 0 else max(0, found.grantedTTL - found.TTL - 1), found.header.raft_term
 
 
-async def _revoke(client: AsyncClient, lease: int) -> None:
+async def _revoke(client: CoreClient, lease: int) -> None:
     if lease:
         with suppress(LeaseNotFoundError):
-            await client.leases.revoke(lease)
+            await AsyncLeases(client._session, client._timeout).revoke(lease)

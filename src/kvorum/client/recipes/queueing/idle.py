@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import LeaseNotFoundError, NoSpaceError, PermissionDeniedError
 from kvorum.client.operations import Delete, Get, Operation, Put
 from kvorum.client.recipes.leases import revoke
@@ -19,7 +20,6 @@ from kvorum.client.recipes.queueing.search import Search
 from kvorum.client.recipes.queueing.tickets import Ticket, ranges
 from kvorum.client.recipes.waiting import Wait, is_deletion, now
 from kvorum.client.results import KeyValues
-lazy from kvorum.client.asynchronous import AsyncClient
 
 
 @final
@@ -70,7 +70,7 @@ class Stop:
 class IdleWorker:
     """One worker's wait for an item. It must end with ``leave``."""
 
-    def __init__(self, client: AsyncClient, search: Search, wait: Wait) -> None:
+    def __init__(self, client: CoreClient, search: Search, wait: Wait) -> None:
         self._client: Final = client
         self._search: Final = search
         self._wait: Final = wait
@@ -114,7 +114,7 @@ class IdleWorker:
                 await wait.change(keys[1].key, keys.revision, wanted=is_deletion)
         return has_waited
 
-    async def _position(self, client: AsyncClient) -> KeyValues:
+    async def _position(self, client: CoreClient) -> KeyValues:
         """Return this worker's key, which is created if necessary, and the one before it."""
         if self._key:
             (keys,) = await ranges(client, self._last_two(self._create_revision))

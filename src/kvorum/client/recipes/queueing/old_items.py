@@ -16,12 +16,12 @@ from collections.abc import Sequence
 from typing import Final, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.keys import KeyRange
 from kvorum.client.operations import Comparison, Delete, Get, Operation, missing, mod_revision
 from kvorum.client.recipes.queueing.tickets import ORDER, Ticket, Tickets, item_name, ranges
 from kvorum.client.results import KeyValue
 from kvorum.client.transport.renewals import clock
-lazy from kvorum.client.asynchronous import AsyncClient
 
 _KEY: Final = re.compile(f"(items|taken|aside)/(?:~[0-9a-f]+-([0-9]+)-)?({ORDER})".encode())
 
@@ -47,7 +47,7 @@ class OldItems:
         assert found is not None
         return Ticket("", found[3].decode(), int(found[2] or 0), key=item.key, revision=item.mod_revision)
 
-    async def free(self, client: AsyncClient, total: int) -> list[Ticket]:
+    async def free(self, client: CoreClient, total: int) -> list[Ticket]:
         """Return the first free items of both kinds. ``total`` is the number of keys in ``items``."""
         hints, free, has_own = self._tickets.hints, [], False
         if not total or (total == hints.foreign_keys[0] and clock() < hints.foreign_keys[1]):
@@ -79,7 +79,7 @@ class OldItems:
         when = [ticket.unchanged, missing(self._claim(ticket.key))]
         return when, [Delete(ticket.key), Delete(self._counter(ticket))]
 
-    async def convert(self, client: AsyncClient, ticket: Ticket) -> None:
+    async def convert(self, client: CoreClient, ticket: Ticket) -> None:
         """Replace an item by a new one with the same place and attempts, if it is still free."""
         items, counters = await ranges(client, Get(ticket.key), Get(self._counter(ticket)))
         for item in items:
@@ -88,7 +88,7 @@ class OldItems:
             when, then = self.taking(self.ticket(item))
             await self._replace(client, item, attempts, when, then)
 
-    async def counts(self, client: AsyncClient, revision: int) -> Counter[str]:
+    async def counts(self, client: CoreClient, revision: int) -> Counter[str]:
         """Return the number of items in each state."""
         claims = KeyRange(self._claim(self.items.start), self._claim(self.items.end))
         taken = {kv.key async for kv in client.scan(claims, revision=revision, keys_only=True)}
@@ -102,25 +102,25 @@ class OldItems:
                     counts[held if self._claim(kv.key) in taken else "ready"] += 1
         return counts
 
-    async def failed(self, client: AsyncClient) -> list[KeyValue]:
+    async def failed(self, client: CoreClient) -> list[KeyValue]:
         """Return the items that are set aside."""
         return [kv async for kv in client.scan(self.aside) if self.kind(kv.key)]
 
-    async def last_error(self, client: AsyncClient, item: KeyValue) -> str | None:
+    async def last_error(self, client: CoreClient, item: KeyValue) -> str | None:
         """Return the error with which an item was set aside, if it is recorded."""
         error = await client.get(self._error(item))
         if error is None or error.mod_revision < item.create_revision:
             return None
         return error.value.decode(errors="ignore")  # the limit may have split the last character
 
-    async def retry(self, client: AsyncClient, item: KeyValue) -> bool:
+    async def retry(self, client: CoreClient, item: KeyValue) -> bool:
         """Replace an item by a new one, if it is still set aside."""
         when = [mod_revision(item.key) == item.mod_revision]
         return await self._replace(client, item, 0, when, [Delete(item.key), Delete(self._error(item))])
 
     async def _replace(
         self,
-        client: AsyncClient,
+        client: CoreClient,
         item: KeyValue,
         attempts: int,
         when: list[Comparison],

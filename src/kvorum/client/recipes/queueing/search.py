@@ -11,6 +11,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import NoSpaceError
 from kvorum.client.keys import KeyRange, prefix
 from kvorum.client.operations import Delete, Get, Put, Txn, exists
@@ -20,7 +21,6 @@ from kvorum.client.recipes.queueing.tickets import CLAIM, Ticket, Tickets, batch
 from kvorum.client.recipes.waiting import Wait
 from kvorum.client.results import Event, KeyValue, KeyValues
 from kvorum.client.transport.renewals import clock
-lazy from kvorum.client.asynchronous import AsyncClient
 
 _LOGGER: Final = logging.getLogger(__name__)
 _LAST_PLACE: Final = 2**96 - 1
@@ -46,7 +46,7 @@ class Search:
         self.clock: Final = Clock(tickets)
         self.old: Final = OldItems(tickets)
 
-    async def free(self, client: AsyncClient) -> Found:
+    async def free(self, client: CoreClient) -> Found:
         """Return the first free items. They are either all old or all new."""
         tickets, hints, may_move = self.tickets, self.tickets.hints, True
         while True:
@@ -74,7 +74,7 @@ class Search:
         """Wait until an item may have become free."""
         await wait.change(prefix(self.tickets.all), found.revision, found.seconds, wanted=self._is_freed())
 
-    async def _read(self, client: AsyncClient) -> list[KeyValues]:
+    async def _read(self, client: CoreClient) -> list[KeyValues]:
         """Return the first waiting tickets, the running ones, the number of old items, and any delay."""
         tickets, hints = self.tickets, self.tickets.hints
         start, end = tickets.keys("ready")
@@ -97,7 +97,7 @@ class Search:
             hints.horizon = max(hints.horizon, horizon)
         return found
 
-    async def _lost(self, client: AsyncClient, running: KeyValues) -> list[Ticket]:
+    async def _lost(self, client: CoreClient, running: KeyValues) -> list[Ticket]:
         """Return the running tickets that have no claim. Their values are read only if there are any."""
         keys = {kv.key for kv in running}
         if not (lost := {key for key in keys if not key.endswith(CLAIM) and key + CLAIM not in keys}):
@@ -112,9 +112,7 @@ class Search:
         end = f"{min(place + self.tickets.hints.reach, _LAST_PLACE):024x}"
         return self.tickets.key("ready", f"{end[:8]}-{end[8:]}")
 
-    async def _due(
-        self, client: AsyncClient, found: KeyValue, *, is_idle: bool
-    ) -> tuple[list[Ticket], float]:
+    async def _due(self, client: CoreClient, found: KeyValue, *, is_idle: bool) -> tuple[list[Ticket], float]:
         """Return the first tickets whose delay has ended, and the seconds until the next may have."""
         tickets, stored = self.tickets, found if found.key == self.clock.key else None
         try:
@@ -129,7 +127,7 @@ class Search:
             return [], max(left - 1, limits.QUEUE_DELAY_CHECK_SECONDS)
         return [], math.inf
 
-    async def _delayed(self, client: AsyncClient, until: int, limit: int) -> list[Ticket]:
+    async def _delayed(self, client: CoreClient, until: int, limit: int) -> list[Ticket]:
         keys = self.tickets.due(until)
         return await self.tickets.first(client, keys, await client.range(keys, limit=limit))
 
@@ -140,7 +138,7 @@ class Search:
             return self.tickets.failed(ticket, _ABANDONED)
         return self.tickets.ready(ticket if ticket.attempts == 1 else ticket.behind(revision))
 
-    async def _move(self, client: AsyncClient, moves: Sequence[tuple[Ticket, Put]]) -> None:
+    async def _move(self, client: CoreClient, moves: Sequence[tuple[Ticket, Put]]) -> None:
         for batch in batches(moves):
             await client.txn(then=[Txn([old.unchanged], [Delete(old.key), new]) for old, new in batch])
 

@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, final
 
 from kvorum.client import limits
+from kvorum.client.core import CoreClient
 from kvorum.client.errors import LeaseNotFoundError, NoSpaceError, RequestTooLargeError
 from kvorum.client.expiry import Seconds, grant, write_expiring
 from kvorum.client.keys import KeyRange, Text, encode
@@ -34,7 +35,6 @@ from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.results import KeyValue, KeyValues, TxnResult, key_value
 from kvorum.client.transport.renewals import clock
 from kvorum.proto import rpc_pb2 as pb
-lazy from kvorum.client.asynchronous import AsyncClient
 lazy from kvorum.client.transport.session import ClientSession
 
 ORDER: Final = "[0-9a-f]{8}-[0-9a-f]{16}-[0-9a-f]{8}"
@@ -130,7 +130,7 @@ _HINTS: Final[weakref.WeakKeyDictionary[ClientSession, dict[bytes, Hints]]] = we
 class Tickets:
     """The keys of one queue."""
 
-    def __init__(self, client: AsyncClient, name: Text) -> None:
+    def __init__(self, client: CoreClient, name: Text) -> None:
         if not name or b"/.q/" in encode(name):
             raise ValueError(f'a queue needs a name without "/.q/", as in queue("mails"), not {name!r}')
         self.all: Final = encode(name) + b"/"
@@ -142,7 +142,7 @@ class Tickets:
             known.clear()
         self.hints: Final = known.setdefault(self.all, Hints())
 
-    def wait(self, client: AsyncClient, seconds: Seconds | None = None) -> Wait:
+    def wait(self, client: CoreClient, seconds: Seconds | None = None) -> Wait:
         """Return a wait of a worker."""
         return Wait(client, self.subject, seconds, has_worked=self.hints.has_worked)
 
@@ -176,7 +176,7 @@ class Tickets:
                 tickets.append(Ticket(item, order, *counts, error, kv.key, kv.mod_revision))
         return tickets
 
-    async def first(self, client: AsyncClient, keys: KeyRange, page: KeyValues) -> list[Ticket]:
+    async def first(self, client: CoreClient, keys: KeyRange, page: KeyValues) -> list[Ticket]:
         """Return the tickets in the first page of a range. If it has only other keys, read on."""
         while not (tickets := self.parse(page)) and page.more:
             page = await client.range(KeyRange(page[-1].key + b"\0", keys.end), limit=limits.QUEUE_PAGE_ITEMS)
@@ -198,7 +198,7 @@ class Tickets:
 
     async def add(
         self,
-        client: AsyncClient,
+        client: CoreClient,
         item: str,
         value: bytes,
         when: list[Comparison],
@@ -233,7 +233,7 @@ class Tickets:
         return writes
 
     async def end[T](
-        self, client: AsyncClient, tickets: Sequence[Ticket], write: Callable[[int], Awaitable[T]]
+        self, client: CoreClient, tickets: Sequence[Ticket], write: Callable[[int], Awaitable[T]]
     ) -> T:
         """Call ``write`` with the lease for ``ending``. It is 0 in a full store, which accepts no put."""
         hints = self.hints
@@ -299,7 +299,7 @@ def reads_of(done: TxnResult) -> list[KeyValues]:
     return [KeyValues(result, result.total, result.more, done.revision) for result in found]
 
 
-async def ranges(client: AsyncClient, *operations: Operation) -> list[KeyValues]:
+async def ranges(client: CoreClient, *operations: Operation) -> list[KeyValues]:
     """Execute operations in one transaction, and return what they have read."""
     return reads_of(await client.txn(then=operations))
 
