@@ -49,10 +49,10 @@ _IN_CALLERS_THREAD: Final = frozenset({"copy", "items", "list", "values"})
 _BY_HAND: Final = {"AsyncElection": ("recipes.leading", "BlockingLeading", ("run_as_leader", "stop"))}
 """Methods that differ in the blocking client, with the module and the base class that has them."""
 _ON_CHANGE: Final = """check_callbacks(callback, on_error, blocking=True)
-        watch = self._portal.run(begun(
+        watch = self._portal.run(started(
             lambda: watch_for_callback(self._inner, keys, current, start_revision, previous, puts, deletes)
         ))
-        return Subscription._begin(Watch.wrap(self._portal, watch), callback, on_error)"""
+        return Subscription._start(Watch.wrap(self._portal, watch), callback, on_error)"""
 """The callbacks of the blocking client run in threads, so ``subscription.py`` has both forms."""
 _NEXT_EVENT: Final = """if self._inner._events and self._portal.runs_by_itself:
             try:
@@ -187,7 +187,7 @@ def method(
         value = body.removeprefix("return ")
         body = f"return {target}.wrap(self._portal, {value})"
     if owner and name == "watch":
-        body = f"return Watch.wrap(self._portal, self._portal.run(begun(lambda: {inner})))"
+        body = f"return Watch.wrap(self._portal, self._portal.run(started(lambda: {inner})))"
     if owner and name == "on_change":
         body = _ON_CHANGE
     if "close" in names and not owner and name in ("close", "__exit__"):
@@ -249,7 +249,7 @@ def module(name: str) -> str:
     text += map(blocking_import, imports)
     text.append(f"from kvorum.client.{name} import {', '.join(others)}")
     if name == "asynchronous":
-        text.append("from kvorum.client.watch import begun")
+        text.append("from kvorum.client.watch import started")
         text.append("from kvorum.client.recipes.transaction import transact_blocking")
     text.append("from kvorum.client.interruptions.blocks import guarded, guarded_by")
     text.append("from kvorum.client.threads.portal import Blocking, Portal\n")

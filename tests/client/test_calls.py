@@ -392,8 +392,8 @@ async def test_a_resumed_watch_skips_no_deletion_of_the_compacted_revision(
     """Older releases of etcd would continue without the event."""
     await other.put("resumed/a", "")
     async with client.watch(prefix("resumed/")) as watch:
-        assert watch._call is not None
-        watch._call.cancel()  # as if the connection had failed
+        assert watch._stream.call is not None
+        watch._stream.call.cancel()  # as if the connection had failed
         await other.compact((await other.delete("resumed/a")).revision, physical=True)
         await other.put("resumed/b", "")
         with pytest.raises(CompactedError):

@@ -91,7 +91,7 @@ def test_old_releases_are_not_asked_for_progress(member: Member) -> None:
     async def is_asked() -> bool:
         async with AsyncClient(member.endpoint) as client:
             connection = await client._session.channel.reach(None, SECONDS)
-            return await progress._is_reliable(client._session, connection)
+            return await progress.is_reliable(client._session, connection)
 
     assert asyncio.run(is_asked()) == (member.program.name in ("kvorum", "etcd-3.6", "etcd-3.7"))
 
@@ -139,10 +139,10 @@ def test_unanswered_progress_requests_become_rare(member: Member, monkeypatch: p
             sent, write = [], ClientStream.write
             monkeypatch.setattr(ClientStream, "write", lambda *args: sent.append(write(*args)))
             for _ in range(100):  # the loop does not run, so no response arrives
-                watch._confirm_position(watch._call)
+                watch._stream._confirm_position(watch._stream.call)
             assert len(sent) == 7
             await watch.batch(wait_seconds=SECONDS)
-            watch._confirm_position(watch._call)
+            watch._stream._confirm_position(watch._stream.call)
             assert len(sent) == 8
 
     asyncio.run(run())

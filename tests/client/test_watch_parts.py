@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from kvorum.client import limits
 from kvorum.client.errors import error_of
-from kvorum.client.watch import _events_of
+from kvorum.client.watch import events_of
 from kvorum.client.watching.cursor import ProgressRequests, WatchCursor
 from kvorum.client.watching.retries import WatchRetries
 from kvorum.errors import ERR_NO_LEADER, PERMISSION_DENIED, UNAVAILABLE
@@ -16,7 +16,7 @@ def take(cursor, changes=(), revision=0, **fields):
     """Give a response with these pairs of revision and key to a cursor, and return the new pairs."""
     events = [{"kv": {"mod_revision": at, "key": key}} for at, key in changes]
     response = pb.WatchResponse(header={"revision": revision, "cluster_id": 1}, events=events, **fields)
-    taken = cursor.take(response, [*_events_of(response.events, previous=False)])
+    taken = cursor.take(response, [*events_of(response.events, previous=False)])
     return [(event.revision, event.key) for event in taken]
 
 

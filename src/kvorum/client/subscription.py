@@ -45,8 +45,9 @@ class _Subscription:
         callback: Callable[[Event], object],
         on_error: Callable[[Exception], object] | None,
     ) -> None:
-        watch._outlasts = partial(may_pass, watch._session)
         self._source: Final = watch
+        self._stream: Final = watch._stream
+        self._stream.outlasts = partial(may_pass, self._stream.session)
         self._callback: Final = callback
         self._on_error: Final = on_error
         self._process: Final = os.getpid()
@@ -64,7 +65,7 @@ class _Subscription:
     @property
     def stale(self) -> bool:
         """Whether no member sends the changes now: during an outage or a refusal, and after the end."""
-        return not self.active or self._source._retries.failures > 0 or self._source._call is None
+        return not self.active or self._stream.retries.failures > 0 or self._stream.call is None
 
     @property
     def error(self) -> Exception | None:
@@ -74,7 +75,7 @@ class _Subscription:
             return self._error
         if self._process != os.getpid():
             return RuntimeError("this callback runs only in the parent process; call on_change after a fork")
-        return EtcdError(CANCELLED, _CLOSED) if self._source._session.closed else None
+        return EtcdError(CANCELLED, _CLOSED) if self._stream.session.closed else None
 
     @property
     def failures(self) -> int:
@@ -94,7 +95,7 @@ class _Subscription:
     @property
     def _name(self) -> str:
         function = getattr(self._callback, "__qualname__", type(self._callback).__name__)
-        return f"{function} for {self._source._keys}"
+        return f"{function} for {self._stream.keys}"
 
     def _notice_end(self) -> None:
         """Record an end that the task had no chance to record."""
@@ -156,7 +157,7 @@ class AsyncSubscription(_Subscription):
     _has_blocked = False
 
     @classmethod
-    async def _begin(
+    async def _start(
         cls,
         watch: AsyncWatch,
         callback: Callable[[Event], object],
@@ -172,7 +173,7 @@ class AsyncSubscription(_Subscription):
         made._task = asyncio.create_task(made._run(), name="kvorum-on-change")
         made._background = Background(
             made._task,
-            watch._session,
+            watch._stream.session,
             f"the callback {made._name} gets no further changes",
             is_needed=lambda: not made._stopped,
             on_end=made._finish,
@@ -226,7 +227,7 @@ class AsyncSubscription(_Subscription):
 
     def _notice_end(self) -> None:
         if (
-            not (self._stopped or self._can_run or self._source._session.closed)
+            not (self._stopped or self._can_run or self._stream.session.closed)
             and self._process == os.getpid()
         ):
             error = self._background.error
@@ -234,7 +235,7 @@ class AsyncSubscription(_Subscription):
             self._stopped = True
 
     async def _run(self) -> None:
-        await asyncio.sleep(0)  # an eager task factory runs this before ``_begin`` has stored the task
+        await asyncio.sleep(0)  # an eager task factory runs this before ``_start`` has stored the task
         failure = None
         try:
             while self.active:
@@ -306,7 +307,7 @@ class Subscription(_Subscription):
     _done: Latch
 
     @classmethod
-    def _begin(
+    def _start(
         cls,
         watch: Watch,
         callback: Callable[[Event], object],

@@ -23,7 +23,7 @@ from kvorum.client import AsyncClient, KeyRange
 from kvorum.client.errors import error_of
 from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.client.transport.session import decode
-from kvorum.client.watch import watch_refusal
+from kvorum.client.watching.stream import watch_refusal
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_COMPACTED, FAILED_PRECONDITION, UNAVAILABLE
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb

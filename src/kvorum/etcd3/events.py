@@ -31,7 +31,7 @@ class Event:
     prev_mod_revision: int = _field("prev_kv.mod_revision")
     prev_version: int = _field("prev_kv.version")
     prev_lease: int = _field("prev_kv.lease")
-    # ``AsyncWatch`` reads these two, to know where to resume.
+    # ``WatchCursor`` reads these two, to know where to resume.
     kv: kv_pb2.KeyValue = _field("kv")
     revision: int = _field("kv.mod_revision")
 

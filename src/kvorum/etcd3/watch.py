@@ -14,7 +14,6 @@ from typing import Any, Final, TypedDict, final
 
 from kvorum.client.errors import CompactedError, EtcdError
 from kvorum.client.hidden import safe_repr
-from kvorum.client.keys import KeyRange
 from kvorum.client.threads import forks
 from kvorum.client.threads.portal import has_green_threads
 from kvorum.client.transport.session import MORE_FIELDS, ClientSession
@@ -25,6 +24,7 @@ from kvorum.etcd3.record import Record
 from kvorum.etcd3.transport import Channel, Metadata
 from kvorum.etcd3.utils import Text, refuse_negative, to_bytes
 from kvorum.proto import rpc_pb2 as pb
+lazy from kvorum.client.watching.stream import WatchStream
 lazy from kvorum.etcd3.client import MultiEndpointEtcd3Client
 lazy from kvorum.etcd3.etcdrpc import WatchStub
 lazy from kvorum.etcd3.source import Source
@@ -210,7 +210,7 @@ class Watcher:
         session, fields = self._channel.identify(self._metadata, self._credentials)
         watch_id = next(self._ids)
         try:
-            self._channel.run(self._begin(watch_id, session, fields, request, callback), self.timeout)
+            self._channel.run(self._start(watch_id, session, fields, request, callback), self.timeout)
         except BaseException as error:  # also KeyboardInterrupt
             self.cancel(watch_id)
             if isinstance(error, RpcError) and error.code() == StatusCode.DEADLINE_EXCEEDED:
@@ -233,7 +233,7 @@ class Watcher:
         for watch_id in [*self._running.callbacks]:
             self.cancel(watch_id)
 
-    async def _begin(
+    async def _start(
         self,
         watch_id: int,
         session: ClientSession,
@@ -243,34 +243,24 @@ class Watcher:
     ) -> None:
         MORE_FIELDS.set(fields)
         running = self._running
-        source = Source(
-            session,
-            KeyRange(request.key, request.range_end),
-            request.start_revision,
-            previous=request.prev_kv,
-            puts=request.NOPUT not in request.filters,
-            deletes=request.NODELETE not in request.filters,
-            max_bytes=0,
-            timeout_seconds=self.timeout,
-        )
         is_direct = isinstance(callback, Inbox)
         deliver: Callable[[Any], Any] = (
             callback if is_direct else lambda item: running.backlog.put((watch_id, item))
         )
-        source.deliver = lambda header, events: deliver(WatchResponse(header, events))
-        source.reports_progress = request.progress_notify
+        stream = WatchStream(session, request, request.start_revision, self.timeout)
+        source = Source(stream, deliver, reports_progress=request.progress_notify)
         if isinstance(callback, Inbox):
             source.leader_deadline = callback.deadline
         try:
-            await source.__aenter__()
+            await stream.start(source.receive)
             if not is_direct:
                 running.need_thread()
         except BaseException:
-            source.close()
+            stream.close()
             raise
 
         def end(task: asyncio.Task[None]) -> None:
-            source.close()
+            stream.close()
             del running.tasks[watch_id]
             if watch_id in running.callbacks:
                 closed = task.cancelled() or self._channel.closed
@@ -300,7 +290,7 @@ async def _follow(source: Source, running: _Running | None) -> None:
     """Pass responses on until an error ends the watch. Raise what the callback shall get."""
     try:
         while True:
-            await source._receive()
+            await source.receive()
             while running is not None and running.backlog.qsize() > _BACKLOG:  # noqa: ASYNC110 - seldom
                 await asyncio.sleep(_BACKLOG_SECONDS)
     except CompactedError as error:

@@ -125,7 +125,7 @@ def test_an_idle_watch_of_kvorumctl_survives_the_loss_of_its_token(kvorum, monke
             await asyncio.to_thread(wait_until, lambda: watch.revision == 4)
             with Client(kvorum.endpoint, user="root", password="secret") as root:
                 root.users.change_password("root", "secret")
-                watch._call.cancel()
+                watch._stream.call.cancel()
                 root.put("app/key", "later")
             assert [event.kv.value for event in (await reading).events] == [b"later"]
 

@@ -54,7 +54,7 @@ def test_a_watch_skips_no_write_after_a_restore_and_outlasts_a_compaction(tmp_pa
             quiet = await idle_watch(client, b"kept", 8)
             for _ in range(3):
                 revision = (await client.put("other", "new")).revision
-            while quiet._cursor._confirmed < revision:
+            while quiet._stream.cursor._confirmed < revision:
                 await quiet._receive()
             await client.compact(revision)
             member.kill()

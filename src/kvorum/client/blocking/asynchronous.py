@@ -45,7 +45,7 @@ from kvorum.client.security import Tls, hidden_tls
 from kvorum.client.subscription import Subscription, check_callbacks
 from kvorum.client.threads.portal import Blocking, Portal
 from kvorum.client.transport.tracing import Tracer
-from kvorum.client.watch import begun
+from kvorum.client.watch import started
 
 
 @final
@@ -350,7 +350,7 @@ class Client(Blocking[AsyncClient]):
         return Watch.wrap(
             self._portal,
             self._portal.run(
-                begun(
+                started(
                     lambda: self._inner.watch(
                         keys,
                         start_revision=start_revision,
@@ -395,13 +395,13 @@ class Client(Blocking[AsyncClient]):
         """
         check_callbacks(callback, on_error, blocking=True)
         watch = self._portal.run(
-            begun(
+            started(
                 lambda: watch_for_callback(
                     self._inner, keys, current, start_revision, previous, puts, deletes
                 )
             )
         )
-        return Subscription._begin(Watch.wrap(self._portal, watch), callback, on_error)
+        return Subscription._start(Watch.wrap(self._portal, watch), callback, on_error)
 
     def lease(self, ttl: Ttl) -> Lease:
         """Return a lease that is granted by ``with`` or ``grant``, and renewed until it is revoked.

@@ -5,13 +5,11 @@ from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.core import CoreClient
-from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
-from kvorum.client.keys import KeyRange, Keys
+from kvorum.client.keys import KeyRange, Keys, key_range
 from kvorum.client.mistakes import check_watch
 from kvorum.client.results import Event, KeyValue
-from kvorum.client.transport.calls import ClientStream
 from kvorum.client.watch import AsyncWatch
-from kvorum.errors import UNAVAILABLE
+from kvorum.client.watching.stream import WatchStream
 from kvorum.proto import rpc_pb2 as pb
 
 
@@ -26,40 +24,33 @@ async def read_all(client: CoreClient, keys: KeyRange) -> tuple[int, list[KeyVal
 
 
 @final
-class CurrentWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
-    """A watch that reads its keys before each stream, and returns the differences as events."""
+class _CurrentKeys:
+    """Reads the keys before each stream of a watch, and turns the differences into events.
+
+    It does not refer to the watch, so that a watch that is dropped ends without the garbage collector.
+    """
 
     def __init__(self, client: CoreClient, keys: Keys, *, previous: bool, puts: bool, deletes: bool) -> None:
-        super().__init__(
-            client._session, keys, 1, previous=False, puts=True, deletes=True, max_bytes=0,
-            timeout_seconds=client._timeout,
-        )  # fmt: skip
         self._client: Final = client
+        self._keys: Final = key_range(keys)
         self._previous, self._puts, self._deletes = previous, puts, deletes
         self._known: Final[dict[bytes, KeyValue]] = {}
         """The keys after all events so far."""
         self._read: tuple[int, list[KeyValue]] | None = None
         """The last read, until a member has confirmed the watch that follows it."""
 
-    async def _first_revision(self) -> int:
-        self._read = await read_all(self._client, KeyRange(self._create.key, self._create.range_end))
-        return self._read[0] + 1
+    async def read(self) -> int:
+        self._read = await read_all(self._client, self._keys)
+        return self._read[0]
 
-    async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
-        if isinstance(error, CompactedError | FutureRevisionError):
-            if not self._phase.has_begun:
-                return
-            error, call = error_of(UNAVAILABLE, error.message), None
-        await super()._recover(error, call)
-
-    def _take(self, response: pb.WatchResponse, converted: Sequence[Event]) -> Sequence[Event]:
+    def take(self, stream: WatchStream, response: pb.WatchResponse, new: Sequence[Event]) -> list[Event]:
         events = []
         if self._read is not None:
             (revision, found), self._read = self._read, None
-            events = self._differences(revision, found)
-            self._cursor.move_to(revision + 1)
+            events = self._differences(revision, found, is_first=not stream.phase.has_begun)
+            stream.cursor.move_to(revision + 1)
         wanted = []
-        for event in (*events, *super()._take(response, converted)):
+        for event in (*events, *stream.take(response, new)):
             previous = self._known.pop(event.key, None)
             if not event.deleted:
                 self._known[event.key] = event.kv
@@ -67,10 +58,10 @@ class CurrentWatch(AsyncWatch):  # type: ignore[misc]  # it is final for users
                 wanted.append(Event(event.kv, event.deleted, previous) if self._previous else event)
         return wanted
 
-    def _differences(self, revision: int, found: Sequence[KeyValue]) -> list[Event]:
+    def _differences(self, revision: int, found: Sequence[KeyValue], *, is_first: bool) -> list[Event]:
         gone = self._known.keys() - {kv.key for kv in found}
-        if not (found or self._phase.has_begun or self._create.range_end):
-            gone = {self._create.key}
+        if is_first and not (found or self._keys.end):
+            gone = {self._keys.start}
         events = [Event(kv, False) for kv in found if kv != self._known.get(kv.key)]
         events += (Event(KeyValue(key, b"", revision, 0, 0, 0), True) for key in sorted(gone))
         return sorted(events, key=lambda event: event.revision)
@@ -93,4 +84,7 @@ def watch_for_callback(
         )
     if start_revision:
         raise ValueError("current and start_revision exclude each other")
-    return CurrentWatch(client, keys, previous=previous, puts=puts, deletes=deletes)
+    watch = client.watch(keys, start_revision=1)  # the first read replaces this revision
+    known = _CurrentKeys(client, keys, previous=previous, puts=puts, deletes=deletes)
+    watch._stream.read_keys, watch._take = known.read, known.take
+    return watch

@@ -10,11 +10,11 @@ from kvorum.client import limits
 from kvorum.client.core import CoreClient
 from kvorum.client.errors import EtcdError, LeaseNotFoundError
 from kvorum.client.expiry import Seconds, seconds_of
+from kvorum.client.lease import AsyncLease
 from kvorum.client.recipes.waiting import is_outage, may_pass, now
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
-lazy from kvorum.client.lease import AsyncLease
 
 _LOGGER: Final = logging.getLogger(__name__)
 

@@ -21,7 +21,6 @@ from kvorum.client.threads import forks, uwsgi
 from kvorum.client.threads.portal import Portal, has_green_threads
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.watch import AsyncWatch
-from kvorum.client.watching.progress import keep_current
 from kvorum.errors import CANCELLED
 
 _LOGGER: Final = logging.getLogger(__name__)
@@ -123,15 +122,16 @@ class Mirror[T]:
         if self._is_behind or not self._is_open() or ((task := self._task) is not None and task.paused):
             return True
         watch = self._watch
-        if watch is None or not (watch._phase.has_begun or watch._phase.is_closed):
+        if watch is None or not (watch._stream.phase.has_begun or watch._stream.phase.is_closed):
             return self._inherited or self._has_warned
-        return watch._phase.is_closed or _is_interrupted(watch)
+        return watch._stream.phase.is_closed or _is_interrupted(watch)
 
     @property
     def in_doubt(self) -> bool:
         """Whether the keys must be read again before ``revision`` can be compared with the store's."""
-        watch = self._watch
-        return not self.closed and watch is not None and (watch._phase.is_closed or _is_interrupted(watch))
+        if self.closed or (watch := self._watch) is None:
+            return False
+        return watch._stream.phase.is_closed or _is_interrupted(watch)
 
     def describe(self) -> str:
         """Return the prefix and the state for a ``repr``, without values."""
@@ -238,7 +238,7 @@ class Mirror[T]:
         elif is_same and newest.revision > self.revision > 0:
             self.revision = newest.revision
             if self._watch is not None:
-                self._watch._cursor.note_revision(newest.revision)
+                self._watch._stream.cursor.note_revision(newest.revision)
             self._wake()
         return newest.revision
 
@@ -345,11 +345,11 @@ class Mirror[T]:
                     await self._load(self._client)
                 must_load = True
                 watch = self._watch = self._client.watch(self._range, start_revision=self.revision + 1)
-                watch._cursor.note_revision(self.revision)
-                watch._resumes = False
+                watch._stream.cursor.note_revision(self.revision)
+                watch._stream.resumes = False
                 async with watch:
                     refusals = 0
-                    keep_current(watch)
+                    watch._stream.keep_current()
                     self._wake()  # an attempt may have failed, and ``in_doubt`` is over
                     await self._apply_all(watch)
             except CompactedError, FutureRevisionError:
@@ -375,7 +375,7 @@ class Mirror[T]:
             events = await watch.batch(wait_seconds=limits.QUIET_OUTAGE_SECONDS)
             self._apply(events, watch.revision)
             if was_interrupted and _is_interrupted(watch):
-                error = watch._retries.last_error
+                error = watch._stream.retries.last_error
                 self._warn(error[1] if error else "no member responds")
             was_interrupted = _is_interrupted(watch)
 
@@ -414,4 +414,5 @@ class Mirror[T]:
 
 def _is_interrupted(watch: AsyncWatch) -> bool:
     """Return whether a watch has failed, and no member has confirmed it since."""
-    return watch._retries.failures > 0 or (watch._phase.has_begun and watch._call is None)
+    stream = watch._stream
+    return stream.retries.failures > 0 or (stream.phase.has_begun and stream.call is None)

@@ -16,7 +16,7 @@ from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.recipes.leases import checked_hold
 from kvorum.client.recipes.waiting import checked_wait
 from kvorum.client.threads.portal import TAKING_THREAD
-lazy from kvorum.client.transport.session import ClientSession
+from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
 _LOGGED: Final[weakref.WeakKeyDictionary[ClientSession, set[str]]] = weakref.WeakKeyDictionary()

@@ -31,7 +31,7 @@ from kvorum.client.results import Event
 from kvorum.client.transport.connection import NO_TLS
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.transport.ends import is_unavailable
-lazy from kvorum.client.transport.session import ClientSession
+from kvorum.client.transport.session import ClientSession
 
 _LOGGER: Final = logging.getLogger(__name__)
 _TLS_REFUSAL: Final = re.compile(rf"_alert_\w*(certificate|unknown_ca)|record_layer_failure|{NO_TLS}")
@@ -193,7 +193,7 @@ class Wait:
         try:
             with suppress(TimeoutError, CompactedError, FutureRevisionError):
                 watch = self._client.watch(keys, start_revision=revision + 1)
-                watch._resumes = False
+                watch._stream.resumes = False
                 async with asyncio.timeout(seconds), watch:
                     async for event in watch:
                         if wanted(event):

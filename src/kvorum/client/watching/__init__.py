@@ -1,1 +1,1 @@
-"""The parts of ``client/watch.py``: how a watch finds a member, keeps its position, and retries."""
+"""The parts of ``client/watch.py``: the stream of responses in ``stream.py``, and what it is made of."""

@@ -18,10 +18,9 @@ from kvorum.client.transport.calls import ClientStream
 from kvorum.client.transport.connection import MemberConnection
 from kvorum.client.transport.ends import is_unavailable
 from kvorum.client.transport.health import read_at_member
+from kvorum.client.transport.session import ClientSession
 from kvorum.errors import RESOURCE_EXHAUSTED
 from kvorum.proto import rpc_pb2 as pb
-lazy from kvorum.client.transport.session import ClientSession
-lazy from kvorum.client.watch import AsyncWatch
 
 _FIRST_RELIABLE: Final = (3, 5, 13)
 _RELIABLE: Final[weakref.WeakKeyDictionary[MemberConnection, bool]] = weakref.WeakKeyDictionary()
@@ -32,33 +31,7 @@ _CHECKS: Final[weakref.WeakKeyDictionary[MemberConnection, list[tuple[ClientStre
 """The silent streams that share the check of a connection, each with what it had received."""
 
 
-def keep_current(watch: AsyncWatch, responses: int = 0) -> None:
-    """Ask for progress at intervals, until the watch is closed or nothing else refers to it.
-
-    Its stream has had ``responses`` messages so far.
-    """
-    loop = asyncio.get_running_loop()
-    loop.call_later(limits.PROGRESS_SECONDS, _tick, weakref.ref(watch), responses)
-
-
-def _tick(reference: weakref.ref[AsyncWatch], responses: int) -> None:
-    if (watch := reference()) is None or watch._phase.is_closed or watch._session.closed:
-        return
-    if (call := watch._call) is None or call.is_readable:
-        keep_current(watch)
-        return  # responses must not pile up for a reader that is away
-    keep_current(watch, call.responses)
-    if call.responses == responses and len(watch._session.channel.addresses) > 1:
-        watch._session.renewals.spawn(_leave_if_hung(watch._session, call, watch._create.key or b"\0"))
-
-    async def ask() -> None:
-        if await _is_reliable(watch._session, call.connection):
-            watch._confirm_position(call)
-
-    watch._session.renewals.spawn(ask())
-
-
-async def _leave_if_hung(session: ClientSession, call: ClientStream, key: bytes) -> None:
+async def leave_if_hung(session: ClientSession, call: ClientStream, key: bytes) -> None:
     """End the silent streams of a connection if its member cannot read a key, so that their watches move."""
     connection = call.connection
     silent = _CHECKS.setdefault(connection, [])
@@ -90,7 +63,8 @@ def is_reliable_version(version: str) -> bool:
     return tuple(map(int, re.findall(r"\d{1,9}", version))) >= _FIRST_RELIABLE
 
 
-async def _is_reliable(session: ClientSession, connection: MemberConnection) -> bool:
+async def is_reliable(session: ClientSession, connection: MemberConnection) -> bool:
+    """Return whether the member may be asked for progress. Only the first call for a connection asks it."""
     if connection not in _RELIABLE:
         _RELIABLE[connection] = False
         try:

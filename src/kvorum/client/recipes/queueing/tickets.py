@@ -34,8 +34,8 @@ from kvorum.client.operations import Comparison, Delete, Operation, Put, mod_rev
 from kvorum.client.recipes.waiting import Wait, shown
 from kvorum.client.results import KeyValue, KeyValues, TxnResult, key_value
 from kvorum.client.transport.renewals import clock
+from kvorum.client.transport.session import ClientSession
 from kvorum.proto import rpc_pb2 as pb
-lazy from kvorum.client.transport.session import ClientSession
 
 ORDER: Final = "[0-9a-f]{8}-[0-9a-f]{16}-[0-9a-f]{8}"
 CLAIM: Final = b"/claim"

@@ -159,10 +159,10 @@ def _interactive(session: Session, environment: Words) -> None:
         elif words[0] != "watch":
             session.streams.error(f"Invalid command {text} (only support watch)\n")
         else:
-            watches.append(_begin(session, words[1:], environment))
+            watches.append(_start(session, words[1:], environment))
 
 
-def _begin(session: Session, words: Sequence[str], environment: Words) -> ResponseWatch:
+def _start(session: Session, words: Sequence[str], environment: Words) -> ResponseWatch:
     command = CommandNode("watch", watch_options, words="[KEY] [RANGE_END] [-- COMMAND]")
     line = parse(words, command)
     raw = [os.fsencode(word) for word in line.words]
