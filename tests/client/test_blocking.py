@@ -45,7 +45,7 @@ def test_annotations_can_name_whatever_a_method_returns() -> None:
     for each in found:
         assert getattr(kvorum.client, each.__name__) is each
         names = vars(sys.modules[each.__module__])
-        for name, member in vars(each).copy().items():  # reading annotations may add an entry
+        for name, member in inspect.getmembers(each):
             method = member.fget if isinstance(member, property) else member
             if inspect.isfunction(method) and (name.startswith("__") or not name.startswith("_")):
                 returned = inspect.get_annotations(method).get("return")

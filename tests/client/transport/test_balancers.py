@@ -119,10 +119,10 @@ def test_an_idle_watch_of_kvorumctl_survives_the_loss_of_its_token(kvorum, monke
         ):
             watch = ResponseWatch(client._session, WATCH, 30)
             reading = asyncio.create_task(watch.next_response())
-            await asyncio.to_thread(wait_until, lambda: watch.revision == 1)
+            await asyncio.to_thread(wait_until, lambda: watch._stream.cursor.revision == 1)
             for _ in range(3):
                 await client.put("other", "")
-            await asyncio.to_thread(wait_until, lambda: watch.revision == 4)
+            await asyncio.to_thread(wait_until, lambda: watch._stream.cursor.revision == 4)
             with Client(kvorum.endpoint, user="root", password="secret") as root:
                 root.users.change_password("root", "secret")
                 watch._stream.call.cancel()
