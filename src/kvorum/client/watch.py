@@ -120,7 +120,7 @@ class AsyncWatch:
 
     def __repr__(self) -> str:
         phase = self._stream.phase
-        state = "closed" if phase.is_closed else "active" if phase.has_begun else "not begun"
+        state = "closed" if phase.is_closed else "active" if phase.is_confirmed else "not begun"
         return f"<AsyncWatch {self._stream.keys} revision={max(self.revision, 0)} {state}>"
 
     @property
@@ -215,7 +215,7 @@ class AsyncWatch:
         try:
             if start is not None:
                 if is_block:
-                    start.end()  # the program waits by itself, so the writes of other tasks need not
+                    start.stop()  # the program waits by itself, so the writes of other tasks need not
                 await start.take_over()
             if (refusal := self._refusal) is not None:
                 self._refusal = None
@@ -228,7 +228,7 @@ class AsyncWatch:
         finally:
             self._is_awaited = False
             if start is not None:
-                start.end()
+                start.stop()
         self._start = None
         if start is not None and not is_block:
             start.warn_of_gap(self._stream.cursor.next - 1)
@@ -280,7 +280,7 @@ async def started(create: Callable[[], AsyncWatch]) -> AsyncWatch:
     watch = create()
     if (start := watch._start) is not None:
         watch._start = None
-        start.end()
+        start.stop()
         await start.take_over()
         await watch._start_unread()
     return watch
@@ -288,7 +288,7 @@ async def started(create: Callable[[], AsyncWatch]) -> AsyncWatch:
 
 def _create_request(keys: Keys, *, previous: bool, puts: bool, deletes: bool) -> pb.WatchCreateRequest:
     start, end = key_range(keys)
-    request = pb.WatchCreateRequest(key=start, range_end=end, prev_kv=previous, progress_notify=True)
+    request = pb.WatchCreateRequest(key=start, range_end=end, prev_kv=previous)
     if not puts:
         request.filters.append(pb.WatchCreateRequest.NOPUT)
     if not deletes:

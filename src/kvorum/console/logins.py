@@ -70,7 +70,7 @@ class Logins:
             raise ConsoleError("login", "the login has ended")
         return self._users[login_id]
 
-    async def begin(self, name: str, password: str) -> str:
+    async def start(self, name: str, password: str) -> str:
         """Log a user in, and return the ID of the login. Raises EtcdError if the members refuse it."""
         client = self._new_client(user=name, password=password)
         try:
@@ -82,10 +82,10 @@ class Logins:
         self._users[login_id] = UserClient(name, client)
         self._expiries[login_id] = asyncio.create_task(self._expire(login_id))
         if len(self._users) > limits.LOGINS:
-            await self.end(next(iter(self._users)))
+            await self.stop(next(iter(self._users)))
         return login_id
 
-    async def end(self, login_id: str) -> None:
+    async def stop(self, login_id: str) -> None:
         """End a login and its calls. Does nothing if it has ended."""
         if expiry := self._expiries.pop(login_id, None):
             expiry.cancel()
@@ -95,13 +95,13 @@ class Logins:
     async def close(self) -> None:
         """Close all clients."""
         for login_id in list(self._users):
-            await self.end(login_id)
+            await self.stop(login_id)
         await self._anonymous.client.close()
 
     async def _expire(self, login_id: str) -> None:
         await asyncio.sleep(limits.LOGIN_SECONDS)
         del self._expiries[login_id]
-        await self.end(login_id)
+        await self.stop(login_id)
 
 
 async def readable_ranges(user: UserClient) -> list[dict[str, bytes | bool]]:

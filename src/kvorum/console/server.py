@@ -188,12 +188,12 @@ class ConsoleServer:
         if not (name := call.text("user")):
             raise ConsoleError("invalid", "the user is empty")
         cluster = self._cluster(request)
-        login_id = await cluster.quorum.unless_lost(cluster.logins.begin(name, call.text("password")))
+        login_id = await cluster.quorum.unless_lost(cluster.logins.start(name, call.text("password")))
         await self._log_out(request)
         return {"login": login_id}
 
     async def _log_out(self, request: HttpRequest) -> Answer:
-        await self._cluster(request).logins.end(request.header(LOGIN_HEADER) or "")
+        await self._cluster(request).logins.stop(request.header(LOGIN_HEADER) or "")
         return {}
 
     async def _answer(

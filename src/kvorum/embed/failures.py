@@ -52,7 +52,7 @@ class Failures:
         self._is_closed = False
         self._waiters: Final[set[_Waiter]] = set()
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Forget the last failure, because the member starts again."""
         self.error, self._is_closed = None, False
 

@@ -249,12 +249,12 @@ class Member(Started):
     def begin_stop(self) -> None:
         """Make the member stop, without waiting for that."""
         if run := self._own_run():
-            run.begin_stop()
+            run.stop()
 
     def kill(self) -> None:
         """Kill the process, so that it cannot write or send anything more."""
         if run := self._own_run():
-            run.begin_kill()
+            run.kill()
             run.wait_end()
 
     def restart(self) -> Self:
@@ -379,7 +379,7 @@ class Member(Started):
                 self._working_dir = parent.directory
         if not self.data_dir:
             self._temporary_dir = tempfile.mkdtemp(dir=parent.directory)
-        self._failures.begin()
+        self._failures.start()
         failpoints = ";".join(f"{name}={terms}" for name, terms in self._failpoints.items())
         environment = clean_environment({FAILPOINTS_FROM_INPUT: "1", "GOFAIL_FAILPOINTS": failpoints})
         if self._options.follows_peers and not self.initial_cluster:
@@ -439,7 +439,7 @@ class Member(Started):
 
     def _interrupt_start(self) -> None:
         if run := self._own_run():
-            run.begin_kill()  # it may wait for other members, or for a failpoint that delays SIGTERM
+            run.kill()  # it may wait for other members, or for a failpoint that delays SIGTERM
 
     def _finish_stop(self) -> None:
         """Wait for the end that ``begin_stop`` has asked for."""

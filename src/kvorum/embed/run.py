@@ -10,15 +10,19 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Final, final
 
+from kvorum.base.presence import exists
 from kvorum.embed.failures import Failures, died
 from kvorum.embed.log import RunLog
 from kvorum.member.process.fork_client import Starter
-lazy from kvorum.embed.leftovers import remove_leftovers
 lazy from kvorum.server.crashes import CRASHES
-lazy from kvorum.storage.layout import DATABASE_FILE, MEMBER
+lazy from kvorum.storage.layout import DATABASE_FILE, MEMBER, member_folder
+lazy from kvorum.storage.mvcc.lmdb.library import remove_semaphores
 lazy from kvorum.storage.mvcc.lmdb.walk import proven_damage
+lazy from kvorum.storage.wal.errors import WalLockedError
+lazy from kvorum.storage.wal.segments import LOCK_NAME, wait_for_lock
 
 STOP_SECONDS: Final = 20.0
 
@@ -114,13 +118,13 @@ class Run:
         self.is_paused = False
         self.process.send_signal(signal.SIGCONT)
 
-    def begin_stop(self) -> None:
+    def stop(self) -> None:
         """Ask the process to stop, also if it is paused."""
         self._end_by(signal.SIGTERM)
         self.is_stopping = True
         self.resume()
 
-    def begin_kill(self) -> None:
+    def kill(self) -> None:
         """Kill the process, without waiting for its end."""
         self._end_by(signal.SIGKILL)
 
@@ -209,5 +213,17 @@ class Run:
             return
         with self._cleaning:
             if not self._is_cleaned:
-                remove_leftovers(self._data_dir)
+                _remove_leftovers(self._data_dir)
                 self._is_cleaned = True
+
+
+def _remove_leftovers(data_dir: str) -> None:
+    """Remove the semaphores of a member that has ended, unless another member is using its directory."""
+    with suppress(OSError, WalLockedError):
+        folder = member_folder(Path(data_dir))
+        if exists(folder / LOCK_NAME):
+            lock = wait_for_lock(str(folder), 0)
+            try:
+                remove_semaphores(str(folder))
+            finally:
+                lock.release()

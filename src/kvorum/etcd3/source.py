@@ -59,10 +59,10 @@ class Source:
     async def _recover(self, failure: Failure) -> None:
         stream, error = self._stream, failure.error
         is_late = time.monotonic() >= self.leader_deadline
-        if is_late and not stream.phase.has_begun and error.message == ERR_NO_LEADER.message:
+        if is_late and not stream.phase.is_confirmed and error.message == ERR_NO_LEADER.message:
             raise EtcdError(DEADLINE_EXCEEDED, "no member has got a leader in time")
         await stream.recover(failure)
-        is_active = stream.phase.has_begun and not stream.phase.is_closed
+        is_active = stream.phase.is_confirmed and not stream.phase.is_closed
         if is_active and stream.retries.failures > 1 and not self._is_interrupted:
             self._is_interrupted = True
             _LOGGER.warning("the watch of %r is interrupted, and will resume: %s", stream.request.key, error)

@@ -5,12 +5,12 @@ Exit codes are those of etcd's commands: 0 for help, 1 for any error. Source of 
 """
 
 import sys
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import takewhile
-from typing import Any, Final
+from typing import Final
 
 from kvorum import __version__
-from kvorum.config.flags import Flag, FlagError, Value, parse_command_line
+from kvorum.config.flags import Flag, FlagError, parse_command_line
 from kvorum.config.stray_text import stray_text_warnings
 from kvorum.proxy.process import serve
 from kvorum.runtime.system.build import COMMIT, build_kind
@@ -18,7 +18,7 @@ from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import Logger, capture_standard_logging, parse_level
 from kvorum.telemetry.redaction import without_credentials, without_secrets
 lazy from kvorum.proxy import gateway
-lazy from kvorum.proxy.grpc import flags, proxy
+lazy from kvorum.proxy.grpc import proxy
 
 NAMES: Final = ("gateway", "grpc-proxy")
 
@@ -26,7 +26,7 @@ NAMES: Final = ("gateway", "grpc-proxy")
 def run(arguments: Sequence[str]) -> int:
     """Run ``gateway`` or ``grpc-proxy`` (the first argument). Returns the process's exit code."""
     name, rest = arguments[0], list(arguments[1:])
-    table = _flags(name)
+    table, start = (gateway.FLAGS, gateway.start) if name == "gateway" else (proxy.FLAGS, proxy.start)
     flags_before = list(takewhile(lambda word: word.startswith("--") and "=" in word, rest))
     rest = rest[len(flags_before) :]
     if not rest or rest[0] != "start":
@@ -51,21 +51,9 @@ def run(arguments: Sequence[str]) -> int:
         log.warn(warning)
     restore = capture_standard_logging(log)
     try:
-        return serve(lambda: _start(name, values, log), log)
+        return serve(lambda: start(values, log), log)
     finally:
         restore()
-
-
-def _flags(name: str) -> Mapping[str, Flag]:
-    if name == "gateway":
-        return gateway.FLAGS
-    return flags.FLAGS
-
-
-def _start(name: str, values: Mapping[str, Value], log: Logger) -> Coroutine[Any, Any, int]:
-    if name == "gateway":
-        return gateway.start(values, log)
-    return proxy.start(values, log)
 
 
 def _usage(name: str, table: Mapping[str, Flag]) -> str:

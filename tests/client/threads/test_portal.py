@@ -352,7 +352,7 @@ def test_the_calling_thread_does_not_free_the_task() -> None:
 
     with closing(Portal()) as portal:
         outcome = _Outcome(call())
-        outcome.begin(portal.call(asyncio.get_running_loop))
+        outcome.start(portal.call(asyncio.get_running_loop))
         outcome.wait()
         portal.call(lambda: None)
         assert threads == ["kvorum-client"]
@@ -371,7 +371,7 @@ def test_a_late_interruption_has_undone_the_call_when_it_is_raised() -> None:
     undone: list[str] = []
     with closing(Portal()) as portal:
         outcome = _Outcome(call(), undo)
-        outcome.begin(portal.call(asyncio.get_running_loop))
+        outcome.start(portal.call(asyncio.get_running_loop))
         wait_until(lambda: not outcome._done.locked())
         outcome.cancel()
         assert undone == ["event"]

@@ -24,7 +24,7 @@ from opcode import opname
 from types import FrameType, FunctionType, MethodType
 from typing import Any, Final, final
 
-_beginning: Final[dict[int, weakref.ref[_Block]]] = {}
+_starting: Final[dict[int, weakref.ref[_Block]]] = {}
 """The blocks between the lookup of ``__exit__`` and the call of ``__enter__``, by the ID of their frame."""
 _leaving: Final[set[asyncio.Future[Any]]] = set()
 
@@ -128,15 +128,15 @@ class _ExitMethod:
         return self._bind(context, frame)
 
 
-def _begin(block: _Block, frame: FrameType, *arguments: object) -> partial[Any]:
+def _start(block: _Block, frame: FrameType, *arguments: object) -> partial[Any]:
     """Keep a block for ``__enter__``, and return the statement's callable."""
-    _beginning[id(frame)] = weakref.ref(block)
+    _starting[id(frame)] = weakref.ref(block)
     return block.exit_for_statement(*arguments)
 
 
-def _begun_by(frame: FrameType | None, context: object) -> _Block | None:
+def _started_by(frame: FrameType | None, context: object) -> _Block | None:
     """Return the block of the statement that enters a context, or None for a call without a statement."""
-    reference = _beginning.pop(id(frame), None)
+    reference = _starting.pop(id(frame), None)
     block = None if reference is None else reference()
     return block if block is not None and block.context is context and block.statement() else None
 
@@ -148,11 +148,11 @@ def guarded[C](cls: type[C]) -> type[C]:
 
     def bind(self: Any, frame: FrameType) -> partial[Any]:
         block = _Block(self._inner, leave)
-        return _begin(block, frame, kind.wrap(self._portal, block))
+        return _start(block, frame, kind.wrap(self._portal, block))
 
     @wraps(enter)
     def guarded_enter(self: Any) -> object:
-        block = _begun_by(sys._getframe().f_back, self._inner)
+        block = _started_by(sys._getframe().f_back, self._inner)
         enter(self if block is None else kind.wrap(self._portal, block))
         return self
 
@@ -167,11 +167,11 @@ def guarded_async[C](cls: type[C]) -> type[C]:
 
     def bind(self: object, frame: FrameType) -> partial[Any]:
         block = _Block(self, _Block.call_exit)
-        return _begin(block, frame, block, leave)
+        return _start(block, frame, block, leave)
 
     @wraps(enter)
     async def guarded_enter(self: object) -> object:
-        block = _begun_by(sys._getframe().f_back, self)
+        block = _started_by(sys._getframe().f_back, self)
         await enter(self)
         if block is not None:
             block.guard_in_loop()

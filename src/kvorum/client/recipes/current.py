@@ -47,7 +47,7 @@ class _CurrentKeys:
         events = []
         if self._read is not None:
             (revision, found), self._read = self._read, None
-            events = self._differences(revision, found, is_first=not stream.phase.has_begun)
+            events = self._differences(revision, found, is_first=not stream.phase.is_confirmed)
             stream.cursor.move_to(revision + 1)
         wanted = []
         for event in (*events, *stream.take(response, new)):

@@ -106,7 +106,7 @@ class Run:
         self.stopped = False
         self.ended: Final = asyncio.Event()
 
-    async def begin(self) -> Leadership | None:
+    async def start(self) -> Leadership | None:
         """Campaign. Return None after ``stop``."""
         election = self._election
         if (former := election._run) is not None and former._is_ending:  # its caller was interrupted
@@ -221,7 +221,7 @@ async def run_task[T](election: AsyncElection, function: Callable[[], Awaitable[
     """Do the work of ``AsyncElection.run_as_leader``."""
     _check_arguments(function, (), "an async function without arguments")
     async with Run(election, value) as run:
-        while (leadership := await run.begin()) is not None:
+        while (leadership := await run.start()) is not None:
             task = _LeadingTask(function, leadership)
             run.cancel, run.caller = task.cancel_once, task.task
             try:
@@ -240,7 +240,7 @@ async def run_task[T](election: AsyncElection, function: Callable[[], Awaitable[
                 if not (task.task.cancelled() and task.is_told):
                     run.failed(error)
             else:
-                if not leadership.lost:
+                if not leadership.lost:  # otherwise, the function may have returned only because of the loss
                     return result
             await run.resign()
         return None
@@ -403,7 +403,7 @@ class BlockingLeading:
         run = Run(self._inner, value)
         run.caller = threading.current_thread()
         with _BlockingRun.wrap(self._portal, run):
-            while (leadership := self._portal.run(run.begin())) is not None:
+            while (leadership := self._portal.run(run.start())) is not None:
                 try:
                     if not leadership.lost:
                         result = _call(function, leadership)

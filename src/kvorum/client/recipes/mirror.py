@@ -122,7 +122,7 @@ class Mirror[T]:
         if self._is_behind or not self._is_open() or ((task := self._task) is not None and task.paused):
             return True
         watch = self._watch
-        if watch is None or not (watch._stream.phase.has_begun or watch._stream.phase.is_closed):
+        if watch is None or not (watch._stream.phase.is_confirmed or watch._stream.phase.is_closed):
             return self._inherited or self._has_warned
         return watch._stream.phase.is_closed or _is_interrupted(watch)
 
@@ -415,4 +415,4 @@ class Mirror[T]:
 def _is_interrupted(watch: AsyncWatch) -> bool:
     """Return whether a watch has failed, and no member has confirmed it since."""
     stream = watch._stream
-    return stream.retries.failures > 0 or (stream.phase.has_begun and stream.call is None)
+    return stream.retries.failures > 0 or (stream.phase.is_confirmed and stream.call is None)

@@ -177,6 +177,7 @@ class AsyncTransaction:
         return await reads.match() and await self._send(Txn([*reads.same_revisions()], writes))
 
     async def _send(self, commit: Txn) -> bool:
+        # Nesting tells a false condition, which ends the transaction, from a conflict, which repeats it.
         request = Txn(self._when, [commit]) if self._when else commit
         try:
             done = await self._client.txn(request.when, request.then)

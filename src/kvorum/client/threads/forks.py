@@ -29,8 +29,8 @@ _registered: Final[dict[int, weakref.ref[Inheritable]]] = {}
 _kept: Final[list[object]] = []
 _locks: Final[dict[int, threading.RLock]] = {}
 """One lock for each process ID, because a thread of the parent may have held its lock during the fork."""
-_begun = _process = os.getpid()
-"""The last processes in which ``_begin_child`` has begun and ended. A finalizer can interrupt it."""
+_started = _process = os.getpid()
+"""The last processes in which ``_start_child`` has started and ended. A finalizer can interrupt it."""
 _generation = 0
 
 
@@ -41,8 +41,8 @@ def generation() -> int:
     """
     if _process != os.getpid():
         with _locks.setdefault(os.getpid(), threading.RLock()):
-            if _begun != os.getpid():
-                _begin_child()
+            if _started != os.getpid():
+                _start_child()
     return _generation
 
 
@@ -62,14 +62,14 @@ def parents(what: str) -> RuntimeError:
     return RuntimeError(f"{what} belongs to the parent process; a child does not inherit it through fork")
 
 
-def _begin_child() -> None:
-    global _begun, _generation, _process
-    _begun = os.getpid()
+def _start_child() -> None:
+    global _started, _generation, _process
+    _started = os.getpid()
     _generation += 1
     for reference in _registered.copy().values():
         if (inheritable := reference()) is not None:
             inheritable._after_fork()
-    _process = _begun
+    _process = _started
 
 
 @final

@@ -33,7 +33,7 @@ class _Outcome[T]:
     KeyboardInterrupt that is raised there.
     """
 
-    __slots__ = ("_begun", "_coroutine", "_done", "_error", "_loop", "_result", "_task", "_undo", "taker")
+    __slots__ = ("_coroutine", "_done", "_error", "_loop", "_result", "_started", "_task", "_undo", "taker")
 
     _result: T
 
@@ -43,15 +43,15 @@ class _Outcome[T]:
         self._done: Final = threading.Lock()
         self._done.acquire()
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._begun = False
+        self._started = False
         self._task: asyncio.Task[T] | None = None
         self._error: BaseException | None = None
         self.taker: threading.Thread | None = None
 
-    def begin(self, loop: asyncio.AbstractEventLoop) -> None:
+    def start(self, loop: asyncio.AbstractEventLoop) -> None:
         """Hand the coroutine over to the loop's thread."""
         self._loop = loop
-        loop.call_soon_threadsafe(self._begin)
+        loop.call_soon_threadsafe(self._start)
 
     def wait(self) -> T:
         """Return the coroutine's result, or raise its exception."""
@@ -75,10 +75,10 @@ class _Outcome[T]:
             self._loop.call_soon_threadsafe(self._cancel, undone.release)
             undone.acquire(timeout=limits.CANCEL_SECONDS)
 
-    def _begin(self) -> None:
+    def _start(self) -> None:
         assert self._loop is not None
-        if not self._begun:
-            self._begun = True
+        if not self._started:
+            self._started = True
             if self.taker is not None:
                 TAKING_THREAD.set(self.taker)
             self._task = self._loop.create_task(self._coroutine)
@@ -92,7 +92,7 @@ class _Outcome[T]:
         self._done.release()
 
     def _cancel(self, undone: Callable[[], None]) -> None:
-        if not self._begun:  # the interruption came before the coroutine was handed over
+        if not self._started:  # the interruption came before the coroutine was handed over
             self._coroutine.close()
             undone()
         elif self._task is None:
@@ -178,7 +178,7 @@ class Portal:
                 green.refuse_other_loop()
             acquire(lock := self._lock)
             try:
-                outcome.begin(self._running_loop())
+                outcome.start(self._running_loop())
             finally:
                 lock.release()
             # Between here and the program, no caller may call anything, since a signal could interrupt that.
@@ -263,7 +263,7 @@ class Portal:
                 self._closed = True
                 if (loop := self._loop) is not None:
                     with suppress(RuntimeError):  # an interrupted call has closed the loop already
-                        _Outcome(_finish(loop, last)).begin(loop)
+                        _Outcome(_finish(loop, last)).start(loop)
                 self._loop = None
             finally:
                 lock.release()
@@ -283,7 +283,7 @@ class Portal:
             self._check_process()
             acquire(lock := self._lock)
             try:
-                outcome.begin(self._running_loop())
+                outcome.start(self._running_loop())
             finally:
                 lock.release()
         except EtcdError, RuntimeError:
@@ -292,9 +292,9 @@ class Portal:
     def _running_loop(self) -> asyncio.AbstractEventLoop:
         if self._closed:
             raise _closed()
-        return self._loop or self._begin()
+        return self._loop or self._start_loop()
 
-    def _begin(self) -> asyncio.AbstractEventLoop:
+    def _start_loop(self) -> asyncio.AbstractEventLoop:
         uwsgi.prepare(_pause_loops, _resume_loops, green=has_green_threads())
         loop = _new_loop(brief=self._brief)
         thread = threading.Thread(target=_run, args=(loop,), name="kvorum-client", daemon=True)
@@ -418,7 +418,7 @@ def _end_unused(
         return
     last = close_unused()
     if last is not None:
-        _Outcome(_finish(loop, last)).begin(loop)
+        _Outcome(_finish(loop, last)).start(loop)
 
 
 def _new_loop(*, brief: bool) -> asyncio.AbstractEventLoop:

@@ -161,10 +161,10 @@ class MemberPool:
 
     async def close(self) -> None:
         """Close all connections, and wait until they have ended. Their calls end with an error."""
-        for connection in self.begin_close():
+        for connection in self.close_nowait():
             await connection.wait_closed()
 
-    def begin_close(self) -> list[MemberConnection]:
+    def close_nowait(self) -> list[MemberConnection]:
         """Close all connections without waiting, and return them."""
         self._closed = True
         self._clusters.close()

@@ -167,7 +167,7 @@ class Renewals:
             try:
                 call = await self._open()
                 refused_logins = 0
-                sending = self._begin_sending(call)
+                sending = self._start_sending(call)
                 while (message := await call.read()) is not None:
                     self._handle(pb.LeaseKeepAliveResponse.FromString(message))
                 if sending.done() and not sending.cancelled():
@@ -223,7 +223,7 @@ class Renewals:
                 self.remove(grant)
         return self.active
 
-    def _begin_sending(self, call: ClientStream) -> asyncio.Task[None]:
+    def _start_sending(self, call: ClientStream) -> asyncio.Task[None]:
         """Send in another task. The stream ends with it, or its reader would wait forever."""
         sending = asyncio.create_task(self._send(call))
         sending.add_done_callback(lambda _: call.cancel())

@@ -228,7 +228,7 @@ class ClientSession:
         self.renewals.close()
         # All are closed before the first wait, because anyio cancels each wait in a cancelled scope.
         pools = [pool for pool in (self._channel, self._renewal_channel) if pool]
-        connections = [connection for pool in pools for connection in pool.begin_close()]
+        connections = [connection for pool in pools for connection in pool.close_nowait()]
         await asyncio.gather(*(connection.wait_closed() for connection in connections))
 
     async def call[R: Message](
@@ -330,7 +330,7 @@ class ClientSession:
             except EtcdError as error:
                 if not self.is_stale_token(error, token):
                     raise
-                refusal = error
+                refusal = error  # a call with a refused token was not executed, so even a write may repeat
             if limits.LOGINS <= attempt < attempts:
                 pause, left = retry_seconds(attempt - limits.LOGINS), _remaining(timeout_seconds, started)
                 if refusal.message not in _EXPIRED or (left is not None and left <= pause):
@@ -481,7 +481,7 @@ def _abandon(pool: MemberPool, generation: int) -> None:
     """Close a pool from any thread, unless it is that of a parent process."""
     if generation == forks.generation():
         with suppress(RuntimeError):  # the loop is closed already
-            pool.loop.call_soon_threadsafe(pool.begin_close)
+            pool.loop.call_soon_threadsafe(pool.close_nowait)
 
 
 def _running_loop() -> asyncio.AbstractEventLoop:

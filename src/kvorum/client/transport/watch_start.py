@@ -42,20 +42,20 @@ class WatchStart:
             caller = caller.f_back
         self._place: Final = caller.f_code.co_filename, caller.f_lineno
 
-    def run_soon(self, begin: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Begin the watch in the next turn of the loop, unless a reader has come by then."""
+    def run_soon(self, start: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Start the watch in the next turn of the loop, unless a reader has come by then."""
 
         async def run() -> None:
             self._is_running = self.is_late = True
-            await begin()
+            await start()
 
         if self.loop is not None:
             STARTING.add(self)
             self._task = asyncio.Task(run(), loop=self.loop)  # the program's task factory may be eager
-            self._task.add_done_callback(lambda _: None if self._task is None else self.end())
+            self._task.add_done_callback(lambda _: None if self._task is None else self.stop())
 
     async def take_over(self) -> None:
-        """Wait for the work in the background, or prevent it. The caller does the rest, and calls ``end``."""
+        """Wait for the work in the background, or prevent it. The caller does the rest, then ``stop``."""
         task, self._task = self._task, None
         if task is not None and not task.done():
             if self._is_running:
@@ -63,7 +63,7 @@ class WatchStart:
             else:
                 task.cancel()
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """Let the writes continue."""
         STARTING.discard(self)
         self.ended.set()
@@ -72,7 +72,7 @@ class WatchStart:
         """Forget the task and the waiting writes, in the child of a fork."""
         forks.keep(self._task, self.ended)
         self._task, self.ended, self.is_late = None, asyncio.Event(), True
-        self.end()
+        self.stop()
 
     def warn_of_gap(self, revision: int) -> None:
         """Log a warning if the watch, which has begun after ``revision``, may have missed a change."""

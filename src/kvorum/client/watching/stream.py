@@ -54,15 +54,15 @@ class _Phase(Enum):
     CLOSED = True, True
     CLOSED_EARLY = False, True
 
-    def __init__(self, has_begun: bool, is_closed: bool) -> None:
-        self.has_begun = has_begun
+    def __init__(self, is_confirmed: bool, is_closed: bool) -> None:
+        self.is_confirmed = is_confirmed
         self.is_closed = is_closed
 
     def after_confirmation(self) -> _Phase:
         return _Phase.CLOSED if self.is_closed else _Phase.ACTIVE
 
     def after_close(self) -> _Phase:
-        return _Phase.CLOSED if self.has_begun else _Phase.CLOSED_EARLY
+        return _Phase.CLOSED if self.is_confirmed else _Phase.CLOSED_EARLY
 
 
 @final
@@ -125,7 +125,7 @@ class WatchStream:
     @property
     def has_started(self) -> bool:
         """Whether ``start`` has nothing left to do."""
-        return self.phase.has_begun and not self._written
+        return self.phase.is_confirmed and not self._written
 
     @property
     def keys(self) -> str:
@@ -143,7 +143,7 @@ class WatchStream:
             self._written = self.session.revision
         try:
             async with asyncio.timeout(self._timeout_seconds):
-                while not self.phase.has_begun and not self.phase.is_closed:
+                while not self.phase.is_confirmed and not self.phase.is_closed:
                     await receive()
                 if 0 < self.cursor.next <= self._written and not self.phase.is_closed:
                     await self._unless_closed(self._skip_until(self._written))
@@ -186,7 +186,7 @@ class WatchStream:
         """Return the new events of a response, and act on a confirmation or on progress."""
         events = self.cursor.take(response, converted)
         if response.created:
-            if not self.phase.has_begun and self.resumes:
+            if not self.phase.is_confirmed and self.resumes:
                 self.keep_current()
             self.phase = self.phase.after_confirmation()
             self.session.cluster_id = response.header.cluster_id or self.session.cluster_id
@@ -206,8 +206,9 @@ class WatchStream:
     async def recover(self, failure: Failure) -> None:
         """Prepare the next attempt after an error that another one may not get. Raise every other error."""
         error, call, _ = failure
+        # A watch that reads its keys again needs no history, so losing that is only an outage.
         if self.read_keys is not None and isinstance(error, CompactedError | FutureRevisionError):
-            if not self.phase.has_begun:
+            if not self.phase.is_confirmed:
                 return
             error, call = error_of(UNAVAILABLE, error.message), None
         self.retries.note_error(error)
@@ -219,11 +220,12 @@ class WatchStream:
             self._attempts.cancel()  # they have the same token
         else:
             is_transient = may_resume(error.code, error.message)
-            if not is_transient and self.phase.has_begun and self.resumes and self.outlasts(error):
+            if not is_transient and self.phase.is_confirmed and self.resumes and self.outlasts(error):
                 await self._wait_after_refusal(error)
                 return
+            # Only an unconfirmed watch gives up: if no member is reachable, or instead of a timeout.
             is_last = self._timeout_seconds is None and self.retries.are_exhausted
-            if not is_transient or (not self.phase.has_begun and (call is None or is_last)):
+            if not is_transient or (not self.phase.is_confirmed and (call is None or is_last)):
                 self.close()
                 raise error
             if call is not None:
@@ -234,7 +236,7 @@ class WatchStream:
     def request_progress(self) -> None:
         """Ask for progress on behalf of the reader, as soon as a member has confirmed the watch."""
         self.progress.want()
-        if self.call is not None and self.phase.has_begun:
+        if self.call is not None and self.phase.is_confirmed:
             self.call.write(_PROGRESS_REQUEST)
 
     def keep_current(self, responses: int = 0) -> None:
@@ -300,7 +302,7 @@ class WatchStream:
             if self._attempts.needs_another:
                 if self._resuming is not None and self._resuming.done():
                     self._resuming.result()  # a reader that polls may never wait long enough for its error
-                await self._unless_closed(self._resume() if self.phase.has_begun else self._ask_member())
+                await self._unless_closed(self._resume() if self.phase.is_confirmed else self._ask_member())
             if self._resuming is not None:
                 self._resuming.cancel()  # it has ended, or an earlier attempt has got an answer
                 self._resuming = None
@@ -324,7 +326,7 @@ class WatchStream:
             self.request.fragment = True  # a large answer would end the stream
         self.cursor.drop_fragments()
         if start_revision != self.request.start_revision:
-            self._attempts.cancel()
+            self._attempts.cancel()  # whichever attempt wins must start at the same revision
             self.request.start_revision = start_revision
         request = pb.WatchRequest(create_request=self.request)  # a copy, so each attempt gets one prefix
         if self.session.namespace is not None:
@@ -338,8 +340,9 @@ class WatchStream:
         """
         if self.read_keys is not None:
             return await self.read_keys() + 1
-        if not self.phase.has_begun:
+        if not self.phase.is_confirmed:
             return self.cursor.next
+        # In one history, the store's revision >= reached, and the keys as of `before` match the events.
         is_replaced = not self.resumes
         before, reached = max(self.cursor.next - 1, 1), self.cursor.reached
         try:
@@ -351,7 +354,7 @@ class WatchStream:
         except CompactedError:
             return self.cursor.next if self.trusts_compacted_revision else before
         except FutureRevisionError:
-            has_gone_back = before <= reached
+            has_gone_back = before <= reached  # otherwise, the watch was meant to start in the future
         except EtcdError as error:
             if may_resume(error.code, error.message) or error.message == ERR_AUTH_FAILED.message:
                 raise  # the watch itself reports other errors that concern it

@@ -48,7 +48,7 @@ class _NameSearch:
     async def step(self) -> list[bytes]:
         """Examine the next leases or keys, and return the names so far."""
         if self._pass is None and time.monotonic() >= self._next_pass:
-            self._pass = await self._begin()
+            self._pass = await self._start()
         if self._pass is not None:
             try:
                 self._take(await anext(self._pass))
@@ -64,7 +64,7 @@ class _NameSearch:
             if part.unit == "key":
                 self._next_pass = time.monotonic() + part.total / limits.SCANNED_KEYS_PER_SECOND
 
-    async def _begin(self) -> AsyncIterator[_Part]:
+    async def _start(self) -> AsyncIterator[_Part]:
         """Choose the cheaper kind of pass. A read returns the keys of one lease, or thousands of any keys."""
         ids = array("q", await self._client.leases.list())
         if len(ids) > limits.EXAMINED_LEASES:

@@ -2,7 +2,7 @@
 
 | module | content |
 |---|---|
-| ``flags``, ``proxy`` | the command ``kvorum grpc-proxy start`` |
+| ``proxy`` | the command ``kvorum grpc-proxy start``, and its flags |
 | ``connections``, ``upstream`` | connections and calls to members |
 | ``routes`` | the connection of each call, so that clients take turns |
 | ``service`` | all methods, and how each one is forwarded |

@@ -142,6 +142,7 @@ class LeasedKeys:
             answer, may_keep = await self._read_keys_only(request, metadata)
         else:
             answer, may_keep = await send(message), True
+        # The answer may be older than a write that has overlapped the read, or that is still in flight.
         if may_keep and not owned.writes and owned.changes == changes:
             _keep(owned, answer, keys_only=request.keys_only)
         return answer

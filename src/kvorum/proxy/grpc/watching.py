@@ -385,7 +385,7 @@ class _ClientStream:
         while not self._call.write_nowait(response.SerializeToString()):
             await self._call.drained()
             self._follow_broadcasts(create, response, key, end)
-        self._begin(create, response.watch_id, key, end, response.header.revision)
+        self._start(create, response.watch_id, key, end, response.header.revision)
 
     def _follow_broadcasts(
         self, create: rpc_pb2.WatchCreateRequest, response: rpc_pb2.WatchResponse, key: bytes, end: bytes
@@ -398,7 +398,7 @@ class _ClientStream:
             delivered = self._service.delivered_revision(self._token, key, end)
             response.header.revision = max(response.header.revision, delivered)
 
-    def _begin(
+    def _start(
         self, create: rpc_pb2.WatchCreateRequest, watch_id: int, key: bytes, end: bytes, revision: int
     ) -> None:
         from_now = create.start_revision == 0

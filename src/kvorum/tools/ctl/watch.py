@@ -79,7 +79,7 @@ class ResponseWatch:
         stream, error = self._stream, failure.error
         if stream.session.channel.was_always_mixed(error):
             raise error
-        if not stream.phase.has_begun and may_resume(error.code, error.message):
+        if not stream.phase.is_confirmed and may_resume(error.code, error.message):
             if failure.call is None:
                 return  # no member is reachable yet
             is_refused = failure.cancellation is not None or is_from_learner(error.message)

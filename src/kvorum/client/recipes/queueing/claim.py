@@ -89,10 +89,10 @@ class Claim:
     def guard(self) -> None:
         """Lose the lease if someone deletes the claim. Most jobs end sooner, and save the watch."""
 
-        def begin() -> None:
+        def start() -> None:
             self._watching = self._client._session.renewals.spawn(self._watch())
 
-        self._watching = asyncio.get_running_loop().call_later(limits.UNWATCHED_SECONDS, begin)
+        self._watching = asyncio.get_running_loop().call_later(limits.UNWATCHED_SECONDS, start)
 
     async def finish(self, client: CoreClient) -> bool:
         """Delete the item if it is this worker's. The claim stays, so a repetition has the same result."""

@@ -81,6 +81,7 @@ class Clock:
             lease, recent, (now, runs) = record.lease, record.recent, await record.read(client)
             if runs and now - recent < limits.QUEUE_CLOCK_RECORD_SECONDS:
                 return now
+            # Each write requires the record that was read, so of several clients, only one sets the clock.
             unchanged = mod_revision(self.key) == (stored.mod_revision if stored else 0)
             if runs and not is_needed and not await client.count(self._later):
                 is_unused = now - recent >= limits.QUEUE_CLOCK_UNUSED_SECONDS
@@ -94,7 +95,7 @@ class Clock:
                 new = await grant(client._session, limits.QUEUE_CLOCK_TTL, 0, client._timeout)
                 record = record._replace(lease=new.ID, start=now, term=new.header.raft_term)
                 done = await client.txn([unchanged], [Put(self.key, record.at(now))])
-                await _revoke(client, lease if done else new.ID)
+                await _revoke(client, lease if done else new.ID)  # the one that no record names
                 if done:
                     return now
             stored = await client.get(self.key)

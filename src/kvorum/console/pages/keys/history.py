@@ -1,4 +1,4 @@
-"""The versions of a key, also from before its deletions.
+"""The versions of a key, also from before its deletions, and who has changed it according to the audit logs.
 
 The previous version is read one revision before a change. If the key is missing there, a member of Kvorum
 names the revision of the deletion. With etcd, each earlier revision is tried. A watch could find the
@@ -9,12 +9,15 @@ sent all events.
 import time
 from contextlib import suppress
 
+from kvorum.base.limits import AUDIT_SEARCH_LINES
 from kvorum.client import AsyncClient, CompactedError, EtcdError, Get, KeyValues
 from kvorum.console import limits
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.console.pages.keys.tree import previewed
 from kvorum.console.pages.keys.values import whole_object
+from kvorum.console.pages.members import locate
+from kvorum.diagnosis import audit
 from kvorum.diagnosis.inspect import NeedsKvorumError, ask
 from kvorum.errors import ERR_COMPACTED, ERR_TOO_MANY_OPS
 from kvorum.proto.versions_pb2 import LastChangeRequest, LastChangeResponse
@@ -71,3 +74,22 @@ async def _search(client: AsyncClient, key: bytes, before: int) -> tuple[int, bo
                 return revision, True
         return revisions[-1], False
     return before, False
+
+
+async def search_audit(call: PageCall) -> Answer:
+    """Return ``lines``, newest first, and ``members``. It needs the role root.
+
+    All fields of the call are optional: ``key``, the flags ``prefix`` and ``deletions``, ``since_ms`` and
+    ``limit``. A line has the fields of the file, and the member's name as ``logged_by``. Its keys are
+    Unicode text or base64, as in the file. A member has ``name``, ``is_searched`` and ``problem``.
+    """
+    trail = await audit.search(
+        call.client,
+        await locate(call),
+        call.data("key", b""),
+        prefix=call.flag("prefix"),
+        only_deletions=call.flag("deletions"),
+        since_ms=call.revision("since_ms", 0),
+        limit=call.number("limit", 1, AUDIT_SEARCH_LINES) if "limit" in call else 20,
+    )
+    return {"lines": trail.lines, "members": [member._asdict() for member in trail.members]}

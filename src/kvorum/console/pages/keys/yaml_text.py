@@ -93,6 +93,7 @@ def _check_names(events: Iterator[Any]) -> None:
             if isinstance(event, yaml.CollectionStartEvent):
                 parents.append(_Collection(isinstance(event, yaml.MappingStartEvent)))
             elif isinstance(event, yaml.ScalarEvent) and parent.is_mapping and parent.nodes % 2:
+                # The odd nodes of a mapping are its keys. "<<" merges other mappings, so it may repeat.
                 if event.value in parent.names and event.value != "<<":
                     raise yaml.MarkedYAMLError(problem="found a duplicate key", problem_mark=place)
                 parent.names.add(event.value)
