@@ -16,7 +16,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from tests.archive.support import metric, wait_archived
+from tests.features.archive.support import metric, wait_archived
 from tests.support.client import Client
 from tests.support.process import Member
 from tests.support.servers.minio import BUCKET, Minio

@@ -23,7 +23,7 @@ from kvorum.proto.rpc_pb2 import (
     LeaseKeepAliveResponse,
 )
 from kvorum.server.leases.keeper import LeaseClock, Leases
-from kvorum.server.propose import Done
+from kvorum.server.proposals import Done
 from kvorum.state.lease.lessor import Lessor
 from tests.cluster.kit import LOCAL, HandClock, Machine, member, settle
 from tests.support.clients.peer_port import Answer, UnexpectedRequests

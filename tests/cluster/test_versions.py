@@ -18,7 +18,7 @@ from kvorum.member.start.bootstrap import BootstrapError
 from kvorum.member.start.initial_cluster import JoinError, initial_members
 from kvorum.member.start.joining import RemoteCluster, UndecidedError
 from kvorum.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
-from kvorum.server.propose import Done
+from kvorum.server.proposals import Done
 from kvorum.server.versions import cluster_version as versions
 from kvorum.server.versions.cluster_version import (
     LOCAL_VERSION,

@@ -14,7 +14,7 @@ from kvorum.client import Client, Status
 from kvorum.console import limits
 from kvorum.console.calls import ConsoleError
 from kvorum.console.pages.raft import EventOrder, MemberClock, StatusStates
-from kvorum.server.observe.raft_trace import MAX_STREAMS
+from kvorum.features.console.raft_trace import MAX_STREAMS
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.clients.console import Console, has_ended

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.config.sources import load
-from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, Machine, MemberParts
+from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, Machine, OpenedFiles
 from kvorum.storage.damage import REMEDY, DamageError
 from kvorum.storage.mvcc.lmdb.walk import check_structure
 from kvorum.storage.mvcc.sync_record import skip_sync
@@ -72,7 +72,7 @@ def root(used: Used, tmp_path: Path) -> Path:
     return Path(shutil.copytree(used.root, tmp_path / "m.etcd"))
 
 
-def start(root: Path, wal_dir: str = "") -> closing[MemberParts]:
+def start(root: Path, wal_dir: str = "") -> closing[OpenedFiles]:
     machine = Machine(disk=OsDisk(synced=False), segment_bytes=SEGMENT_BYTES, sync_database=skip_sync)
     config = load([f"--data-dir={root}", f"--wal-dir={wal_dir}"], {}, Logger([]))
     return closing(Bootstrap(config, Logger([]), clock=lambda: 0.0, machine=machine).begin())

@@ -17,7 +17,7 @@ from tests.support.memory import FIXED_BUDGET
 from tests.support.ports import free_port
 
 SECONDS = WRITES = 20
-JOBS = ("archive", "member", "server/auto_maintenance", "server/near_quota", "server/observe")
+JOBS = ("archive", "member", "features/maintenance", "server/near_quota", "server/observe")
 FOLDERS = (*(f"/kvorum/{job}/" for job in JOBS), "/pathlib", "/dataclasses.py", "/enum.py")
 
 

@@ -1,4 +1,4 @@
-"""Vital requests pass none of the queues in which the others wait (``net/vital.py``).
+"""Vital requests pass none of the queues in which the others wait (``net/priority_calls.py``).
 
 The tests stop those queues altogether, so they depend on no clock. ``tests/system/overload`` uses real loads.
 """

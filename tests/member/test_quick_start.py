@@ -52,7 +52,7 @@ main()
 """
 NEEDLESS = {
     "cryptography", "decimal", "difflib", "html", "websockets",
-    "kvorum.archive.archiver", "kvorum.client", "kvorum.cluster.discovery.v2",
+    "kvorum.features.archive.archiver", "kvorum.client", "kvorum.cluster.discovery.v2",
 }  # fmt: skip
 MOST_OWN_MODULES = 620
 

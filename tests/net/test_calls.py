@@ -3,7 +3,7 @@
 import asyncio
 import math
 
-from kvorum.api.json.direct import DirectConnection, prepare
+from kvorum.features.gateway.direct import DirectConnection, prepare
 from kvorum.api.v3.kv_requests import PUT, KvRequests
 from kvorum.errors import CANCELLED, ERR_PERMISSION_DENIED, OK, PERMISSION_DENIED
 from kvorum.net.calls import Interceptor, Interceptors

@@ -30,7 +30,7 @@ from kvorum.runtime.memory import Pool
 from kvorum.server import requests
 from kvorum.server.integrity import Integrity
 from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Proposals
+from kvorum.server.proposals import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.ready import GATHER_SECONDS, ReadyLoop, Written
 from kvorum.state import request_numbers

@@ -4,7 +4,7 @@ import ast
 import re
 import runpy
 
-from kvorum.archive.planner import Work
+from kvorum.features.archive.planner import Work
 from kvorum.member.integrity import states
 from kvorum.telemetry.problem_kinds import KINDS
 from tests.system.docs.pages import ROOT, page
@@ -18,7 +18,7 @@ def modules(pattern="**/*.py"):
 
 
 def computed_kinds():
-    actions = re.findall(r' action = "(\w+)"', "".join(modules("server/auto_maintenance/*.py")))
+    actions = re.findall(r' action = "(\w+)"', "".join(modules("features/maintenance/*.py")))
     tasks = {action.replace("_", "-") for action in actions}
     return tasks | {f"archive-{work.value}" for work in Work} | set(states.PROBLEMS)
 

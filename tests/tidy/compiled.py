@@ -252,8 +252,8 @@ REVIEWED = {
         "state/lease/lessor": ("key_pages", "closed by keys_in_steps"),
     },
     nested_function: {
-        "api/json/from_json": ("_converter _limited", _CAN_WAIT),
-        "api/json/handlers": ("_websocket", _CAN_WAIT),
+        "features/gateway/from_json": ("_converter _limited", _CAN_WAIT),
+        "features/gateway/handlers": ("_websocket", _CAN_WAIT),
         "net/grpc/protocol": ("lost", _CAN_WAIT),
         "runtime/memory": ("__init__", _CAN_WAIT),
         "runtime/scheduler": ("wake", _CAN_WAIT),
@@ -264,15 +264,15 @@ REVIEWED = {
         "storage/mvcc/write": ("_undo_changes", _CAN_WAIT),
     },
     recursion: {
-        "api/audit/calls": ("_operations", _NESTING),
-        "api/json/from_json": ("_fill _set", "follows a parsed document, whose depth the JSON parser bounds"),
-        "api/json/to_json": (
+        "features/audit/calls": ("_operations", _NESTING),
+        "features/gateway/from_json": ("_fill _set", "follows a parsed document, whose depth the JSON parser bounds"),
+        "features/gateway/to_json": (
             "write_small _write_large _short_value _write_long_value",
             "follows a response, which is nested as deeply as its request",
         ),
         "api/v3/interceptors/call_contents": ("first_keys", _NESTING),
         "api/v3/kv_checks": ("_check_ops refuse_lost_keys _written", _NESTING),
-        "archive/archiver": ("_decide _attempt", "each attempt is a task of its own"),
+        "features/archive/archiver": ("_decide _attempt", "each attempt is a task of its own"),
         "net/grpc/stream_call": ("fail writable _call finish", "a call finishes only once"),
         "proto/wire": ("varint", "each level takes 28 of 64 bits"),
         "runtime/memory": ("note forget _relieve", "forgetting a connection never relieves the pool"),

@@ -39,7 +39,7 @@ CORES: Final = (
         IO | TIME_AND_CHANCE,
         "the protocol is a sans-IO core",
     ),
-    Core(("archive/planner", "archive/retention"), IO | TIME_AND_CHANCE, "the decisions are a pure function"),
+    Core(("features/archive/planner", "features/archive/retention"), IO | TIME_AND_CHANCE, "the decisions are a pure function"),
     Core(
         tuple(
             f"member/{name}.py" if "/" in name else f"member/integrity/{name}.py"

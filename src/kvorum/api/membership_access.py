@@ -9,9 +9,9 @@ a member of etcd lets any client enable authentication for v2, and so become roo
 from typing import Any, Final, final
 
 from kvorum.api.http.v3_users import V3Users
-from kvorum.api.v2.credentials import UpToDate, V2Access
-from kvorum.api.v2.responses import MessageError
-from kvorum.api.v2_guard import V2Guard
+from kvorum.api.v2_auth.credentials import UpToDate, V2Access
+from kvorum.features.v2.responses import MessageError
+from kvorum.api.v2_auth.guard import V2Guard
 from kvorum.errors import ERR_PERMISSION_DENIED, EtcdError
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest

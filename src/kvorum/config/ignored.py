@@ -14,7 +14,7 @@ from kvorum.config.flag_table import FLAGS
 from kvorum.config.keys import keys_of_port
 from kvorum.config.settings import Config, ConfigError
 from kvorum.config.stray_text import stray_text
-from kvorum.net.tls.open_doors import exposed_urls
+from kvorum.net.tls.insecure_settings import exposed_urls
 
 _OLD_NAMES: Final = {"ca-file": "trusted-ca-file", "peer-ca-file": "peer-trusted-ca-file"}
 _TRUE: Final = ("true", "t", "1", "yes", "on")

@@ -17,7 +17,7 @@ from kvorum.cluster.reconfigure import PeerConnections, Reconfigure
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
-from kvorum.member.start.bootstrap import MemberParts
+from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
 from kvorum.server.apply_queue import ApplyQueue
@@ -35,7 +35,7 @@ from kvorum.server.node import Node
 from kvorum.server.observe.durations import NodeTimes
 from kvorum.server.options import NodeOptions
 from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Proposals
+from kvorum.server.proposals import Proposals
 from kvorum.server.proposer import Proposer, Quota
 from kvorum.server.reads.linearizable import LinearizableReads, Read
 from kvorum.server.reads.reader import Reader
@@ -81,9 +81,9 @@ class Host:
     """Returns what the Ready loop calls. The simulator puts its checkers in front of the driver."""
 
 
-def assemble(config: Config, opened: MemberParts, options: NodeOptions, host: Host, log: Logger) -> Driver:
+def assemble(config: Config, opened: OpenedFiles, options: NodeOptions, host: Host, log: Logger) -> Driver:
     """Return the driver of a new node, which has not started yet."""
-    parts = _Parts(config, opened, options, host, log)
+    parts = NodeBuilder(config, opened, options, host, log)
     node = parts.node(stop_after_removal=lambda: driver.stop_after_removal())
     driver: Driver = Driver(
         node,
@@ -99,11 +99,11 @@ def assemble(config: Config, opened: MemberParts, options: NodeOptions, host: Ho
 
 
 @final
-class _Parts:
+class NodeBuilder:
     """Creates the parts, each after those that it uses."""
 
     def __init__(
-        self, config: Config, opened: MemberParts, options: NodeOptions, host: Host, log: Logger
+        self, config: Config, opened: OpenedFiles, options: NodeOptions, host: Host, log: Logger
     ) -> None:
         self._options, self._host, self._log = options, host, log
         self._raft, self._store, self._cluster = opened.raft, opened.store, opened.cluster

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, final
 
-from kvorum.api.load.limit_file import read_rules
+from kvorum.features.rate_limits.limit_file import read_rules
 from kvorum.base import limits
 from kvorum.base.golang import quote
 from kvorum.base.urls import Url
@@ -21,14 +21,14 @@ from kvorum.cluster.discovery.registry_client import settings_of
 from kvorum.config.flag_table import REMOVED, SETTINGS
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config, ConfigError, ShadowedVariableError
-from kvorum.member.archiving import Archiving
+from kvorum.features.archive.feature import Archiving
 from kvorum.member.security import Security, SecurityError
-from kvorum.member.serving.audit_log import check_audit_flags
+from kvorum.features.audit.feature import check_audit_flags
 from kvorum.member.tokens import Tokens
 from kvorum.net.sockets import ListenError
 from kvorum.net.tls.files import read_certificates, unusable_certificates
 from kvorum.net.tls.info import TlsError, TlsInfo
-from kvorum.net.tls.open_doors import refuse_open_doors, refuse_unused_certificate
+from kvorum.net.tls.insecure_settings import refuse_open_doors, refuse_unused_certificate
 from kvorum.net.tls.revocation import RevocationList
 from kvorum.state.auth.tokens import TokenOptionsError
 from kvorum.storage import layout

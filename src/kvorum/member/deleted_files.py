@@ -22,7 +22,7 @@ from typing import Final, final
 from kvorum.base.procedures import replace_member
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.settings import Config
-from kvorum.member.start.bootstrap import MemberParts
+from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.server.integrity import Cause
 from kvorum.server.node import Node
@@ -53,7 +53,7 @@ class DeletedFiles:
         self,
         directory: OwnDirectory,
         config: Config,
-        parts: MemberParts,
+        parts: OpenedFiles,
         writer: WalWriter,
         fail: Callable[[BaseException], None],
     ) -> None:

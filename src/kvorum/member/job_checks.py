@@ -15,7 +15,7 @@ from itertools import count
 from pathlib import Path
 from typing import Final, final
 
-from kvorum.api.audit.file import AuditFile
+from kvorum.features.audit.file import AuditFile
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import LOW_DISK_BYTES, LOW_DISK_SHARE
 from kvorum.member.security import Security

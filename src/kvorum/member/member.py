@@ -13,11 +13,11 @@ from typing import Final, final
 from kvorum.base import limits
 from kvorum.base.procedures import rescue_last_copy
 from kvorum.config.settings import Config
-from kvorum.member.ports import Ports
+from kvorum.api.ports import Ports
 from kvorum.member.replaced_directory import DirectoryWatch, wait_until_back
 from kvorum.member.running import RunningMember
-from kvorum.member.services import Services
-from kvorum.member.start.bootstrap import BootstrapError, MemberParts
+from kvorum.runtime.services import Services
+from kvorum.member.start.bootstrap import BootstrapError, OpenedFiles
 from kvorum.member.start.opening import Opening
 from kvorum.member.start.starting_member import StartingMember
 from kvorum.runtime.helpers.process import limit_jobs
@@ -56,7 +56,7 @@ class Member:
         self._ports: Final = Ports(config, log, memory)
         self._passwords: Final = PasswordHasher(checked_cost(config.bcrypt_cost, log))
         self._opening: Opening | None = None
-        self._parts: MemberParts | None = None
+        self._parts: OpenedFiles | None = None
         self._directory: OwnDirectory | None = None
         self.running: RunningMember
 
@@ -78,7 +78,7 @@ class Member:
         turns = limit_jobs(self._ports.grpc.memory.total)
         starting = StartingMember(self.config, self.log, self._services, self._ports)
         self.config = starting.config
-        opening = self._opening = Opening(starting, self.fail, self._stay_out)
+        opening = self._opening = Opening(starting, self.fail, self._stop_as_removed)
         self._services.add("questions to other members", stop=opening.close)
         parts = self._parts = await opening.open()
         self._services.add("files", stop=parts.close)
@@ -98,7 +98,7 @@ class Member:
             self.fail(error)
             raise
 
-    def _guard_directory(self, parts: MemberParts) -> OwnDirectory:
+    def _guard_directory(self, parts: OpenedFiles) -> OwnDirectory:
         config = self.config
         if not parts.lock.has_current_file():  # the guard would take the other folders for the member's own
             raise BootstrapError(
@@ -121,7 +121,7 @@ class Member:
                 self._opening.checks.failed(error)
             self.failed.set_result(error)
 
-    def _stay_out(self) -> None:
+    def _stop_as_removed(self) -> None:
         """Report that this member was removed from its cluster. As in etcd, it stops and cannot return."""
         if not self.removed.done():
             reason = "the member has been permanently removed from the cluster"

@@ -15,16 +15,16 @@ from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.settings import Config
 from kvorum.member.peer_callbacks import PeerCallbacks
-from kvorum.member.start.bootstrap import MemberParts
+from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.member.start.fast_forward import FastForward
 from kvorum.net.host_names import Connect, connect
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.tasks import Tasks
-from kvorum.server.auto_maintenance.runner import AutomaticMaintenance, MaintenanceOptions
+from kvorum.features.maintenance.runner import AutomaticMaintenance, MaintenanceOptions
 from kvorum.server.driver import Driver
-from kvorum.server.maintenance.corruption import CorruptionChecks
+from kvorum.features.scrub.corruption import CorruptionChecks
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.server.v2.agreement import TreeAgreement
 from kvorum.server.v2.recovery import TreeHandlers, TreeRecovery
@@ -47,7 +47,7 @@ class MemberTransport:
         self,
         config: Config,
         tls: ClientTls,
-        parts: MemberParts,
+        parts: OpenedFiles,
         open_store: Callable[[str], Store],
         log: Logger,
         *,

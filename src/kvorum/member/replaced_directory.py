@@ -19,7 +19,7 @@ from kvorum.config.settings import Config
 from kvorum.member.deleted_files import DeletedFiles
 from kvorum.member.integrity.waiting import Waiting
 from kvorum.member.migrate.describe_files import describe_store
-from kvorum.member.ports import Ports
+from kvorum.api.ports import Ports
 from kvorum.member.start.opening import Opening
 from kvorum.net.sockets import ListenError
 from kvorum.runtime.helpers import process

@@ -9,18 +9,18 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import ETCD_VERSION
-from kvorum.api.audit.service import AuditService
+from kvorum.features.audit.service import AuditService
 from kvorum.api.caller import Callers
 from kvorum.api.gate import Gate
 from kvorum.api.http.debug import PATH as PPROF_PATH
 from kvorum.api.http.debug import Profiles, install_vars
 from kvorum.api.http.health import HealthHandlers
 from kvorum.api.http.version_and_metrics import install_metrics, install_version
-from kvorum.api.json.handlers import JsonGateway
-from kvorum.api.load.failed_work import FailedWorkReporter
-from kvorum.api.load.service import LoadService
+from kvorum.features.gateway.handlers import JsonGateway
+from kvorum.features.diagnostics.failed_work import FailedWorkReporter
+from kvorum.features.diagnostics.load_service import LoadService
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.own_services import InspectService, TimingService
+from kvorum.features.diagnostics.services import InspectService, TimingService
 from kvorum.base import limits
 from kvorum.base.duration import Duration
 from kvorum.cluster.request_ids import RequestIdGenerator
@@ -31,17 +31,17 @@ from kvorum.member.deleted_files import DeletedFiles
 from kvorum.member.integrity.shell import IntegrityChecks
 from kvorum.member.job_checks import JobChecks
 from kvorum.member.peer_connections import ClusterServices, MemberTransport
-from kvorum.member.scrub.scrubber import Scrubber
-from kvorum.member.scrub.service import add_scrubber
-from kvorum.member.services import Step
-from kvorum.member.serving.checkup import CheckupService
-from kvorum.member.serving.console import MemberConsole
+from kvorum.features.scrub.scrubber import Scrubber
+from kvorum.features.scrub.feature import add_scrubber
+from kvorum.runtime.services import Step
+from kvorum.features.diagnostics.checkup import CheckupService
+from kvorum.features.console.relay import MemberConsole
 from kvorum.member.serving.interceptors import MemberInterceptors
 from kvorum.member.serving.metrics import NodeHealth, bind_links, bind_metrics, take_sample
-from kvorum.member.serving.v2_api import V2Api, discovery_service
+from kvorum.features.v2.feature import V2Api, discovery_service
 from kvorum.member.serving.v3_api import V3Api
 from kvorum.member.start import skip_request
-from kvorum.member.start.bootstrap import MemberParts
+from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.member.start.catch_up_check import CatchUpCheck
 from kvorum.member.start.files import MemberFiles
 from kvorum.member.start.opening import Opening
@@ -54,10 +54,10 @@ from kvorum.net.tls.identity import common_name
 from kvorum.runtime.system.cpu_wait import waited_for_cpu
 from kvorum.server.clocks.revision_clock import RevisionClock
 from kvorum.server.integrity import Cause
-from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
-from kvorum.server.near_quota.compactor import QuotaCompactor
-from kvorum.server.observe.raft_trace import RaftTracer
-from kvorum.server.observe.recent import RecentPast
+from kvorum.features.compaction.schedule import AutoCompaction, ByRevision, Periodic
+from kvorum.features.compaction.near_quota import QuotaCompactor
+from kvorum.features.console.raft_trace import RaftTracer
+from kvorum.features.console.recent import RecentPast
 from kvorum.server.observe.slow_syncs import SlowSyncs
 from kvorum.server.options import NodeOptions
 from kvorum.server.passwords import PasswordHasher
@@ -68,7 +68,7 @@ from kvorum.storage.own_directory import OwnDirectory
 from kvorum.storage.wal.writer import WalWriter
 from kvorum.telemetry.logging import hex_id
 from kvorum.telemetry.metrics import Metrics
-lazy from kvorum.archive.archiver import Archiver
+lazy from kvorum.features.archive.archiver import Archiver
 lazy from kvorum.member.start.listed_peers import ListedPeers
 
 _CERTIFICATE_IGNORED: Final = (
@@ -83,7 +83,7 @@ class RunningMember:
     def __init__(
         self,
         opening: Opening,
-        parts: MemberParts,
+        parts: OpenedFiles,
         directory: OwnDirectory,
         passwords: PasswordHasher,
         failed: asyncio.Future[BaseException],

@@ -17,7 +17,7 @@ from kvorum.net.tls.files import readable_by_others, unusable_certificates
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.names import check_cipher_suites
-from kvorum.net.tls.open_doors import refuse_open_doors, refuse_unused_certificate
+from kvorum.net.tls.insecure_settings import refuse_open_doors, refuse_unused_certificate
 from kvorum.telemetry.logging import Logger
 lazy from kvorum.net.tls.selfsigned import self_signed
 

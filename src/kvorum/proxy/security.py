@@ -13,7 +13,7 @@ from kvorum.net.tls.dial import ClientTls
 from kvorum.net.tls.expiry.monitor import CLIENT_PORT, ExpiryMonitor
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsInfo
-from kvorum.net.tls.open_doors import refuse_open_doors
+from kvorum.net.tls.insecure_settings import refuse_open_doors
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics
 from kvorum.telemetry.problems import Problems

@@ -171,7 +171,7 @@ class Scheduler:
         self.consensus: Final = self._lanes["consensus"]
         """Input on outgoing connections such as Raft's streams, committed entries, and confirmed reads."""
         self.vital: Final = self._lanes["vital"]
-        """Renewals, probes, diagnosis and the requests of other members (``net/vital.py``)."""
+        """Renewals, probes, diagnosis and the requests of other members (``net/priority_calls.py``)."""
         self.read_ahead: Final = self._lanes["read_ahead"]
         """The search for vital calls in input that has waited long."""
         self.logins: Final = self._lanes["logins"]

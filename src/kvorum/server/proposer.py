@@ -10,7 +10,7 @@ from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.memory import Pool
 from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Done, Proposals, ProposeWrite
+from kvorum.server.proposals import Done, Proposals, ProposeWrite
 from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NOSPACE, Alarms
 from kvorum.state.apply.applier import Result

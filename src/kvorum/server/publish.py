@@ -13,7 +13,7 @@ from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED
 from kvorum.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from kvorum.runtime import failpoint
 from kvorum.runtime.callbacks import settle
-from kvorum.server.propose import Propose
+from kvorum.server.proposals import Propose
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger, hex_id

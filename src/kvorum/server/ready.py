@@ -43,7 +43,7 @@ from kvorum.runtime import failpoint
 from kvorum.runtime.timers import Timers
 from kvorum.server.observe.timeline import Timeline
 from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Proposals
+from kvorum.server.proposals import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.snapshots.local import InBackground
 from kvorum.storage.mvcc.syncs import Syncs
@@ -238,7 +238,7 @@ class ReadyLoop:
         self._machine = machine
 
     def set_observer(self, observer: Observer | None) -> None:
-        """Attach an observer (``server/observe/raft_trace.py``), or detach it."""
+        """Attach an observer (``features/console/raft_trace.py``), or detach it."""
         self._observer = observer
         self._transport = self._plain_transport
         if observer is not None:

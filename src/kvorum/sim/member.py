@@ -14,9 +14,9 @@ from typing import Final, final
 from kvorum.config.settings import Config
 from kvorum.errors import ERR_STOPPED
 from kvorum.member.assembly import Host, assemble
-from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
+from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, OpenedFiles
 from kvorum.net.http1.server import HttpServer, timed_server
-from kvorum.net.vital import ALL_HTTP
+from kvorum.net.priority_calls import ALL_HTTP
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.log import LogLostError
 from kvorum.runtime.memory import MemoryBudget
@@ -60,7 +60,7 @@ class Running:
     """One run of a member, with its parts."""
 
     process: Process
-    parts: MemberParts
+    parts: OpenedFiles
     wal: RecordingWal
     writer: SimulatedWriter
     driver: Driver
@@ -164,12 +164,12 @@ class SimulatedMember:
     def _new_process(self, rate: float) -> Process:
         return Process(self._cluster.loop, rate, lambda: self._cluster.stepped(self), self)
 
-    def _is_log_synced(self, parts: MemberParts) -> bool:
+    def _is_log_synced(self, parts: OpenedFiles) -> bool:
         # The log was synced when it was written past its end; only the preallocated rest was not.
         return not self.machine.disk.is_dirty(parts.wal.segment_paths()[-1])
 
     def _run(
-        self, process: Process, parts: MemberParts, open_store: Callable[[str], Store], is_durable: bool
+        self, process: Process, parts: OpenedFiles, open_store: Callable[[str], Store], is_durable: bool
     ) -> None:
         """Connect the parts and start, inside the process.
 
@@ -228,7 +228,7 @@ class SimulatedMember:
             return
         raise ViolationError("recovery", f"{self.name} cannot start: {error}") from error
 
-    def _assemble(self, process: Process, parts: MemberParts, open_store: Callable[[str], Store]) -> Running:
+    def _assemble(self, process: Process, parts: OpenedFiles, open_store: Callable[[str], Store]) -> Running:
         """Build the product's node on a simulated host."""
         cluster, config = self._cluster, self.config
         wal = RecordingWal(parts.wal)
@@ -282,7 +282,7 @@ class SimulatedMember:
         )
 
     def _make_peers(
-        self, process: Process, parts: MemberParts, open_store: Callable[[str], Store], databases: list[Store]
+        self, process: Process, parts: OpenedFiles, open_store: Callable[[str], Store], databases: list[Store]
     ) -> MemberPeers:
         """Return the transport to the other members. Databases that it opens are added to the list."""
         cluster = self._cluster

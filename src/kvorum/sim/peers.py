@@ -25,7 +25,7 @@ from kvorum.cluster.reconfigure import PeerConnections
 from kvorum.config.settings import Config
 from kvorum.member.peer_callbacks import PeerCallbacks
 from kvorum.member.peer_connections import ClusterServices, MemberTransport
-from kvorum.member.start.bootstrap import MemberParts
+from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.codec import decode_message, encode_message
@@ -79,7 +79,7 @@ class StreamPeers:
     def __init__(
         self,
         config: Config,
-        parts: MemberParts,
+        parts: OpenedFiles,
         open_store: Callable[[str], Store],
         log: Logger,
         wall_clock: Callable[[], float],
@@ -135,7 +135,7 @@ class MessagePeers:
     def __init__(
         self,
         config: Config,
-        parts: MemberParts,
+        parts: OpenedFiles,
         open_store: Callable[[str], Store],
         log: Logger,
         process: Process,

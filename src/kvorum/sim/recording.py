@@ -19,7 +19,7 @@ from kvorum.console.limits import SIMULATOR_SECONDS
 from kvorum.console.pages.raft_events import id_text, message_fields, state_fields
 from kvorum.raft.log import RaftLog
 from kvorum.raft.types import Message
-from kvorum.server.observe.raft_views import election_key, log_key, message_view, state_view
+from kvorum.features.console.raft_views import election_key, log_key, message_view, state_view
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.profile import Profile

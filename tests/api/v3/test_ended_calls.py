@@ -23,7 +23,7 @@ import pytest
 from google.protobuf import json_format
 from google.protobuf.message import Message
 
-from kvorum.api.load.outcomes import WorkFailure
+from kvorum.features.diagnostics.outcomes import WorkFailure
 from kvorum.net.grpc.connection import CallPlan
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2 import frames

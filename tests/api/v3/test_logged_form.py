@@ -5,7 +5,7 @@ import logging
 
 import pytest
 
-from kvorum.api.json.direct import DirectConnection
+from kvorum.features.gateway.direct import DirectConnection
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base.steps import finish
 from kvorum.net.grpc.methods import GrpcOptions

@@ -11,9 +11,9 @@ from urllib.parse import urlencode
 
 import pytest
 
-from kvorum.api.v2.discovery import DISCOVERY_SERVICE_KEYS_PER_TOKEN, RateLimiter
+from kvorum.features.v2.discovery import DISCOVERY_SERVICE_KEYS_PER_TOKEN, RateLimiter
 from kvorum.base import limits
-from kvorum.member.serving.v2_api import DISCOVERY_SERVICE_BURST
+from kvorum.features.v2.feature import DISCOVERY_SERVICE_BURST
 from tests.cluster.discovery.conftest import Members
 from tests.support import process
 from tests.support.process import Member

@@ -11,7 +11,7 @@ import pytest
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity import planner, states
 from kvorum.member.integrity.history import EMPTY, LogMark
-from kvorum.member.integrity.states import DataState, Observation, StayOut, Wait
+from kvorum.member.integrity.states import DataState, Observation, StopAsRemoved, Wait
 from kvorum.member.integrity.status import FileState, PeerStatus, Promise
 
 IDS = {"a": 1, "b": 2, "c": 3, "d": 4, "": 0}
@@ -71,7 +71,7 @@ def decision(own, *peers, callers=(), earlier=(), silent="", state=None, age=100
     usual = DataState.RUNNING if own.is_running else DataState.CHECKING
     after, actions = planner.decide(DataState.UNREAD if "force" in observed else state or usual, seen)
     told = [
-        f"{action.why.cause} {action.why.advice}" if isinstance(action, Wait | StayOut) else repr(action)
+        f"{action.why.cause} {action.why.advice}" if isinstance(action, Wait | StopAsRemoved) else repr(action)
         for action in actions
     ]
     return " ".join([after.name, *(type(action).__name__ for action in actions)]), " ".join(told)

@@ -69,10 +69,10 @@ EXAMPLES = [
             starts("c"), runs("a"), silent="b", state=DataState.REPLACING),
     example("a leader that has removed itself may hand over", "RUNNING",
             runs("c", "c", is_removed=True), runs("a", "c", **REMOVED_C)),
-    example("it then stops", "ENDED StayOut", runs("c", is_removed=True), silent="ab", told_removed=0),
-    example("the remover that is named is not etcd", "ENDED StayOut", runs("c"),
+    example("it then stops", "ENDED StopAsRemoved", runs("c", is_removed=True), silent="ab", told_removed=0),
+    example("the remover that is named is not etcd", "ENDED StopAsRemoved", runs("c"),
             runs("a", **ETCD, **REMOVED_C), runs("b", **REMOVED_C), told_removed=100, says="cluster of b"),
-    example("without the flags, its own log ends a removed member", "ENDED StayOut",
+    example("without the flags, its own log ends a removed member", "ENDED StopAsRemoved",
             starts("c", admits=False, returning={3: ()}), silent="ab"),
 
     # A former leader.

@@ -206,7 +206,7 @@ EXAMPLES = [
     example("a renamed clone waits although its original is down", "CLONE Wait",
             replace(starts("c", at="d"), name="d"), *QUORUM, silent="c"),
     example("a new name alone is no clone", "RUNNING Start", replace(starts("c"), name="d"), *QUORUM),
-    example("a member that self-repair has removed stays out", "ENDED StayOut", starts("c"),
+    example("a member that self-repair has removed stays out", "ENDED StopAsRemoved", starts("c"),
             *knowing(QUORUM, listing("ab"), has_removed_asker=True, returning={IDS["c"]: ()}),
             says="replace-member for c"),
     example("a damaged leader hands over", "RUNNING HandOver", runs("a", "a", is_damaged=True), QUORUM[1]),

@@ -10,9 +10,9 @@ import grpc
 import pytest
 from google.protobuf.message import Message
 
-from kvorum.api.json.direct import DirectConnection
-from kvorum.api.json.json_stream import JsonStream
-from kvorum.api.json.loopback import LoopbackConnection
+from kvorum.features.gateway.direct import DirectConnection
+from kvorum.features.gateway.json_stream import JsonStream
+from kvorum.features.gateway.loopback import LoopbackConnection
 from kvorum.net.grpc.protocol import GrpcProtocol
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall

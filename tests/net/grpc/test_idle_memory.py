@@ -11,7 +11,7 @@ import pytest
 from google.protobuf.descriptor import Descriptor
 from h2.settings import SettingCodes
 
-from kvorum.api.json import to_json
+from kvorum.features.gateway import to_json
 from kvorum.base.limits import STREAM_MEMORY_SHARE
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.grpc.unary_call import UnaryCall

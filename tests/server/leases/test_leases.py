@@ -9,7 +9,7 @@ import pytest
 from kvorum import errors
 from kvorum.proto.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
 from kvorum.server.leases.keeper import LeaseClock, Leases
-from kvorum.server.propose import Done
+from kvorum.server.proposals import Done
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.state.lease.lessor import LEASE_REVOKE_RETRY_SECONDS, Lessor

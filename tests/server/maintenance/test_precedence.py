@@ -9,8 +9,8 @@ from contextlib import ExitStack, closing
 import pytest
 
 from kvorum.errors import EtcdError
-from kvorum.member.scrub.digests import Digests, NoDigestError
-from kvorum.member.scrub.pace import Pace
+from kvorum.features.scrub.digests import Digests, NoDigestError
+from kvorum.features.scrub.pace import Pace
 from kvorum.runtime.helpers import process
 from kvorum.server.maintenance import precedence
 from kvorum.storage.mvcc.store import Store

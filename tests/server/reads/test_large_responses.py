@@ -16,8 +16,8 @@ from kvorum import errors
 from kvorum.base import limits
 from kvorum.proto import auth_pb2
 from kvorum.proto import rpc_pb2 as pb
-from tests.api.json.test_gateway import ask, asked, b64
-from tests.api.json.test_websocket import dialled, hear, say
+from tests.features.gateway.test_gateway import ask, asked, b64
+from tests.features.gateway.test_websocket import dialled, hear, say
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.support import process
 from tests.support.client import Client, op_put, op_range

@@ -22,7 +22,7 @@ from kvorum.member.integrity.shell import IntegrityChecks
 from kvorum.member.integrity.states import DataState, ReadFiles, become
 from kvorum.member.migrate import force_new_cluster
 from kvorum.member.peer_callbacks import PeerCallbacks
-from kvorum.member.scrub import record
+from kvorum.features.scrub import record
 from kvorum.member.self_repair import admission_planner
 from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import Function, do_nothing

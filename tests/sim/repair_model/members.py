@@ -148,7 +148,7 @@ def _perform(world: ModelWorld, host: ModelHost, action: Action, bound: SearchBo
             world = world.put(host.storing(files=action.files))
         case states.Restart():
             world = boot(world, host)
-        case states.Exit() | states.StayOut():
+        case states.Exit() | states.StopAsRemoved():
             judge.staying_out(world, host)
             world = world.stopped(host, DataState.ENDED)
         case _:

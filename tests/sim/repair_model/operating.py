@@ -21,7 +21,7 @@ from functools import partial
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity.advice import Remedy, RemedyKind
-from kvorum.member.integrity.states import DataState, Exit, StayOut, Wait
+from kvorum.member.integrity.states import DataState, Exit, StopAsRemoved, Wait
 from kvorum.member.integrity.status import FileState
 from tests.sim.repair_model import consensus, events, judge, members, observing
 from tests.sim.repair_model.logs import URLS
@@ -80,11 +80,11 @@ def _is_ousted(world: ModelWorld, host: ModelHost) -> bool:
     return host.state is DataState.ENDED and not judge.is_removed_by_hand(world, host.disk)
 
 
-def _last_words(world: ModelWorld, host: ModelHost) -> list[StayOut | Exit]:
+def _last_words(world: ModelWorld, host: ModelHost) -> list[StopAsRemoved | Exit]:
     """Return with which advice a member would exit again after a restart."""
     world = members.boot(world, host)
     actions = observing.decision_of(world, world.hosts[host.place]).actions
-    return [action for action in actions if isinstance(action, StayOut | Exit)]
+    return [action for action in actions if isinstance(action, StopAsRemoved | Exit)]
 
 
 def _with_own_flags(host: ModelHost) -> ModelHost:
@@ -132,7 +132,7 @@ def remedies(world: ModelWorld) -> Iterator[Move]:
     """Yield the first remedy that applies of each member's advice, in a state without ``to_do``."""
     moves: dict[str, Callable[[], ModelWorld]] = {}
     for host in filter(partial(_is_ousted, world), world.hosts):
-        if isinstance(last := _last_words(world, host)[0], StayOut):
+        if isinstance(last := _last_words(world, host)[0], StopAsRemoved):
             for remedy in last.why.remedies:  # the operator may take either way out
                 moves.update(_ways_to_follow(world, host, remedy))
     for host in world.hosts:  # the advice for damage does not come from the planner

@@ -15,15 +15,15 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.archive import names
-from kvorum.archive.archiver import ArchiveOptions, Archiver
-from kvorum.archive.batches import batches_in
-from kvorum.archive.catalogue import ArchivedTimeline, Target
-from kvorum.archive.errors import ArchiveError
-from kvorum.archive.files import TimelineFiles
-from kvorum.archive.planner import Schedule, Work
-from kvorum.archive.restore import moments, replay
-from kvorum.archive.surroundings import Surroundings
+from kvorum.features.archive import names
+from kvorum.features.archive.archiver import ArchiveOptions, Archiver
+from kvorum.features.archive.batches import batches_in
+from kvorum.features.archive.catalogue import ArchivedTimeline, Target
+from kvorum.features.archive.errors import ArchiveError
+from kvorum.features.archive.files import TimelineFiles
+from kvorum.features.archive.planner import Schedule, Work
+from kvorum.features.archive.restore import moments, replay
+from kvorum.features.archive.surroundings import Surroundings
 from kvorum.base.time_search import crossings
 from kvorum.errors import EtcdError
 from kvorum.server.clocks.wall_clock import ClockReading, WallClock

@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.config.settings import Config
-from kvorum.member.start.bootstrap import Bootstrap, MemberParts
+from kvorum.member.start.bootstrap import Bootstrap, OpenedFiles
 from kvorum.net.http1.server import HttpServer
 from kvorum.server.integrity import Integrity
 from kvorum.server.options import NodeOptions
@@ -124,7 +124,7 @@ class StormMember(SimulatedMember):
             super()._could_not_start(error)
 
     def _opened(
-        self, process: Process, parts: MemberParts, open_store: Callable[[str], Store], alone: bool
+        self, process: Process, parts: OpenedFiles, open_store: Callable[[str], Store], alone: bool
     ) -> None:
         self.id = parts.member_id
         self._cluster.by_id[self.id] = self
@@ -208,11 +208,11 @@ class StormMember(SimulatedMember):
 
     def _removed(self) -> None:
         if self.self_repair is None:
-            self.stay_out()
+            self.stop_as_removed()
         else:
             self.self_repair.shell.removed()
 
-    def stay_out(self) -> None:
+    def stop_as_removed(self) -> None:
         """Stop the member, because it has learned that it was removed. Without a node, its start fails."""
         self._stayed_out_at = self._cluster.loop.now
         super()._removed()

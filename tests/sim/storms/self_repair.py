@@ -16,14 +16,14 @@ from unittest.mock import patch
 from kvorum.config.settings import Config
 from kvorum.member.integrity import shell
 from kvorum.member.integrity.shell import ChecksHost, IntegrityChecks
-from kvorum.member.scrub.scrubber import Scrubber
+from kvorum.features.scrub.scrubber import Scrubber
 from kvorum.member.self_repair import admission, set_aside
 from kvorum.member.start.bootstrap import (
     Bootstrap,
     BootstrapError,
     JoinedCluster,
     Machine,
-    MemberParts,
+    OpenedFiles,
     has_snapshots,
 )
 from kvorum.member.start.catch_up_check import CatchUpCheck
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from tests.sim.storms.cluster import StormCluster
     from tests.sim.storms.member import StormMember
 
-Opened = Callable[[MemberParts, Callable[[str], Store], bool], None]
+Opened = Callable[[OpenedFiles, Callable[[str], Store], bool], None]
 """Gets the files, the function that opens other databases, and whether the start was forced."""
 
 
@@ -98,12 +98,12 @@ class SimulatedRepair:
             archive_obstacle=self._archive_obstacle,
             fail=member.fail,
             stop_serving=lambda: None,  # simulated clients call the node, which has stopped
-            stay_out=member.stay_out,
+            stop_as_removed=member.stop_as_removed,
             open_files=partial(self._open_files, machine),
         )
         self._log: Final = Logger((_TraceOutput(cluster, member),))
         self.shell: Final = IntegrityChecks(member.config, host, self._log)
-        self._unused: MemberParts | None = None
+        self._unused: OpenedFiles | None = None
         """The files while they are open, but have no node."""
         self.has_force_flag: Final = member.config.force_new_cluster
         self._is_forced = False
@@ -143,7 +143,7 @@ class SimulatedRepair:
 
     async def _open_files(
         self, machine: Machine, config: Config, joined: JoinedCluster | None
-    ) -> MemberParts:
+    ) -> OpenedFiles:
         self._member.volume.before_opening()
         # Raft logs an error when it finds that entries are lost, which is no fault of the program then.
         log = Logger(()) if self._cluster.repair_checker.is_harmed(self._member) else silent_log()

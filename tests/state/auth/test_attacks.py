@@ -13,13 +13,13 @@ import bcrypt
 import pytest
 
 from kvorum import errors
-from kvorum.api.v3.concurrency.local_client import LocalClient
+from kvorum.features.locks.local_client import LocalClient
 from kvorum.base import limits
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, Role
 from kvorum.proto.v3lock_pb2 import LockRequest
 from kvorum.server.auth import TOKEN_WAIT_SECONDS
-from kvorum.server.propose import Done
+from kvorum.server.proposals import Done
 from kvorum.state import request_numbers
 from tests.state.auth.users import AuthClient, Users, http_ask, http_call
 from tests.support.client import Client, op_put, refused_with

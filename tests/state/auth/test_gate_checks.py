@@ -16,7 +16,7 @@ from kvorum.api.gate import (
     needs_right_data,
     token_of,
 )
-from kvorum.api.json.direct import DirectConnection
+from kvorum.features.gateway.direct import DirectConnection
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum import errors
 from kvorum.api.gate import KEYS, Gate
-from kvorum.api.json.direct import DirectConnection
+from kvorum.features.gateway.direct import DirectConnection
 from kvorum.api.v3.kv_requests import RANGE, KvRequests
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request

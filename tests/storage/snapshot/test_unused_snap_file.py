@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.config.sources import load
-from kvorum.member.start.bootstrap import Bootstrap, MemberParts
+from kvorum.member.start.bootstrap import Bootstrap, OpenedFiles
 from kvorum.raft.types import ConfState, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.storage.wal.record import WalSnapshot
 from tests.support.logs import silent_log
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.long
 VOTERS = ConfState((1, 2, 3))
 
 
-def start(data_dir: Path) -> MemberParts:
+def start(data_dir: Path) -> OpenedFiles:
     config = load([f"--data-dir={data_dir}"], {}, silent_log(), default_host=lambda: "")
     return Bootstrap(config, silent_log(), clock=lambda: 0.0).begin()
 

@@ -10,7 +10,7 @@ from itertools import count
 import pytest
 
 from kvorum.raft.types import ConfState, Entry, HardState, Snapshot, SnapshotMetadata
-from kvorum.storage.check.scrub_log import LogFiles, check_log
+from kvorum.features.scrub.log_files import LogFiles, check_log
 from kvorum.storage.snapshot.snap_file import Snapshotter, snap_name
 from kvorum.storage.wal.errors import SnapshotNotFoundError, TornTailError, WalError, WalExistsError
 from kvorum.storage.wal.expected import SEAL_BYTES

@@ -42,14 +42,14 @@ from contextlib import closing
 
 import pytest
 
-from kvorum.archive.state_hash import hash_state
+from kvorum.server.checks.state_hash import hash_state
 from kvorum.base.steps import finish
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.raft.codec import decode_conf_state
 from kvorum.server.checks.replay import Replica
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.tables import Records
-from tests.archive.support import archiving, restore_member, wait_archived
+from tests.features.archive.support import archiving, restore_member, wait_archived
 from tests.storage.v2.test_cluster import Keys, keys_of, same_everywhere
 from tests.support import process
 from tests.support.clients.v2_keys import v2_get, v2_set

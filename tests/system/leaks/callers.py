@@ -13,7 +13,7 @@ from google.protobuf import json_format
 from google.protobuf.message_factory import GetMessageClass
 
 import kvorum.proto
-from kvorum.api.json.handlers import PREFIX, ROUTES
+from kvorum.features.gateway.handlers import PREFIX, ROUTES
 from tests.support.client import Client
 from tests.support.clients import websocket
 

@@ -15,7 +15,7 @@ import pytest
 from kvorum.base.limits import COMPACTION_BATCH
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.ctl.commands.copying.mirror import MOST_OPERATIONS
-from tests.archive.support import archiving, wait_archived
+from tests.features.archive.support import archiving, wait_archived
 from tests.support import process
 from tests.support.client import op_put
 from tests.support.cluster import LOOSE, forming

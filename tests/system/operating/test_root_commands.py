@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.archive.support import archiving, wait_archived
+from tests.features.archive.support import archiving, wait_archived
 from tests.support import peers, process
 from tests.support.client import Client
 from tests.support.process import Member, MemberError

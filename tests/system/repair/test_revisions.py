@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from tests.archive.support import wait_archived
+from tests.features.archive.support import wait_archived
 from tests.support import process
 from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl

@@ -11,7 +11,7 @@ import grpc
 import pytest
 
 from kvorum.api import gate
-from kvorum.api.v3.concurrency.local_client import put
+from kvorum.features.locks.local_client import put
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.proto.rpc_pb2 import MemberAddRequest, MemberAddResponse
 from kvorum.proto.v3election_pb2 import CampaignRequest, LeaderKey, ProclaimRequest, ResignRequest

@@ -15,14 +15,14 @@ import grpc
 import pytest
 
 from kvorum import errors
-from kvorum.api.v3.concurrency.local_client import LocalClient, put
-from kvorum.api.v3.concurrency.queues import QueueEntry, Queues
+from kvorum.features.locks.local_client import LocalClient, put
+from kvorum.features.locks.queues import QueueEntry, Queues
 from kvorum.base import limits
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.frames import CANCEL
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
-from kvorum.server.propose import Done
+from kvorum.server.proposals import Done
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client

@@ -16,7 +16,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from opentelemetry.sdk.trace import TracerProvider
 
-from kvorum.api.v3.interceptors.tracing import TRACE_TEXT_CHARACTERS, open_traces
+from kvorum.features.tracing.traces import TRACE_TEXT_CHARACTERS, open_traces
 from kvorum.client import Client
 from kvorum.proto import rpc_pb2 as pb
 from tests.conftest import StartMember

@@ -11,7 +11,7 @@ from typing import Final
 import pytest
 from pyrage import x25519
 
-from tests.archive.support import archiving, wait_archived
+from tests.features.archive.support import archiving, wait_archived
 from tests.support import process
 from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl

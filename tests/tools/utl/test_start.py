@@ -17,4 +17,4 @@ def test_a_restore_loads_neither_the_server_nor_the_archive() -> None:
     )
     modules = set(done.stdout.split())
     assert "kvorum.tools.utl.backup" in modules
-    assert not modules & {"asyncio", "ssl", "kvorum.server", "kvorum.archive.catalogue"}
+    assert not modules & {"asyncio", "ssl", "kvorum.server", "kvorum.features.archive.catalogue"}

@@ -11,14 +11,14 @@ from contextlib import contextmanager
 from typing import Any, Final, final
 
 from kvorum import errors
-from kvorum.api.v3.concurrency.queues import QueueEntry
+from kvorum.features.locks.queues import QueueEntry
 from kvorum.base import limits
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import CallConnection
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.streams import CLOSED
-from kvorum.net.vital import VITAL_METHODS
+from kvorum.net.priority_calls import VITAL_METHODS
 from kvorum.runtime.memory import MemoryBudget, long_bytes
 from kvorum.runtime.tasks import drop_cancellation, lanes, paced
 

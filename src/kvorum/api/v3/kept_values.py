@@ -13,7 +13,7 @@ from kvorum.base import limits
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.runtime.memory import Pool
 from kvorum.runtime.tasks import lanes
-from kvorum.server.propose import Done, ProposeWrite
+from kvorum.server.proposals import Done, ProposeWrite
 from kvorum.server.proposer import Quota
 from kvorum.server.timed_out import TimedOutProposals, is_timeout
 from kvorum.state.apply.applier import Result

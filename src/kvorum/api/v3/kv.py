@@ -23,7 +23,7 @@ from kvorum.base.steps import Steps
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.unary_call import UnaryCall
-from kvorum.net.vital import HEALTH_READ
+from kvorum.net.priority_calls import HEALTH_READ
 from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.runtime.memory import Pool

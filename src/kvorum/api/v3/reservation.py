@@ -9,7 +9,7 @@ from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base.pieces import Piece
 from kvorum.base.steps import Steps
 from kvorum.net.grpc.unary_call import UnaryCall
-from kvorum.server.propose import Done
+from kvorum.server.proposals import Done
 from kvorum.server.reads.reader import Reader
 from kvorum.server.reads.spool import NoRoomYetError
 from kvorum.state.apply.applier import Result

@@ -22,7 +22,7 @@ from kvorum.proto.rpc_pb2 import TxnRequest
 from kvorum.runtime.callbacks import settle
 from kvorum.server.header import Header
 from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Done, ProposeWrite
+from kvorum.server.proposals import Done, ProposeWrite
 from kvorum.server.proposer import Proposer, Quota
 from kvorum.server.reads.linearizable import LinearizableReads, Read
 from kvorum.server.reads.reader import Reader

@@ -1,6 +1,6 @@
 """Judges whether a member has recently refused, dropped or timed out a notable share of its clients' work.
 
-Kvorum reports the outcomes of each recent second (``api/load/outcomes.py``). etcd has only totals since its
+Kvorum reports the outcomes of each recent second (``features/diagnostics/outcomes.py``). etcd has only totals since its
 start, so two readings of them show just what has failed during the check.
 """
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from kvorum.archive.state_hash import hash_tables
+from kvorum.server.checks.state_hash import hash_tables
 from kvorum.base.presence import exists
 from kvorum.base.steps import finish
 from kvorum.cluster import conf_changes
@@ -19,7 +19,7 @@ from kvorum.errors import EtcdError
 from kvorum.member.integrity.history import EMPTY, FIRST_TERM, UNKNOWN, LogHistory, digest_of, mark_at
 from kvorum.member.integrity.records import FileCondition, MemberRecords
 from kvorum.member.integrity.status import FileState, PeerStatus, Promise
-from kvorum.member.start.bootstrap import MemberParts
+from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_CONF_CHANGE, Entry
@@ -61,7 +61,7 @@ def known_condition(config: Config, records: MemberRecords) -> FileCondition | N
     return FileCondition(FileState.MOVED)
 
 
-def history_of(parts: MemberParts, records: MemberRecords) -> LogHistory:
+def history_of(parts: OpenedFiles, records: MemberRecords) -> LogHistory:
     """Return the committed history of opened files. The saved one adds what the log has dropped."""
     log, store, saved = parts.raft.core.log, parts.store, records.history()
     is_own = (saved.member_id, saved.cluster_id) == (parts.member_id, parts.cluster.id)
@@ -118,7 +118,7 @@ def with_log(status: PeerStatus, log: LogHistory, promise: Promise) -> PeerStatu
     )
 
 
-def describe(process: PeerStatus, parts: MemberParts, history: LogHistory) -> tuple[PeerStatus, set[int]]:
+def describe(process: PeerStatus, parts: OpenedFiles, history: LogHistory) -> tuple[PeerStatus, set[int]]:
     """Return the status of a member that has opened its files, and the IDs that it knows to be removed."""
     raft, cluster = parts.raft, parts.cluster
     members, removed, returning = dict(cluster.members), set(cluster.removed), dict(cluster.returning)

@@ -14,10 +14,10 @@ from kvorum.member.integrity.records import MemberRecords, SavedHistory
 from kvorum.member.integrity.states import Directory
 from kvorum.member.integrity.status import RUNNING, PeerStatus, Promise, is_permanent_learner
 from kvorum.member.peer_connections import ClusterServices
-from kvorum.member.start.bootstrap import MemberParts
+from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.server.driver import Driver
 
-type BesideLoop = Callable[[Callable[[], None]], Awaitable[None]]
+type RunInThread = Callable[[Callable[[], None]], Awaitable[None]]
 """Runs a call that may wait for the disk."""
 
 _SAVE_CHECKS: Final = 10
@@ -31,7 +31,7 @@ class Monitor:
     def __init__(
         self,
         config: Config,
-        parts: MemberParts,
+        parts: OpenedFiles,
         driver: Driver,
         services: ClusterServices,
         records: MemberRecords,
@@ -119,7 +119,7 @@ class Monitor:
             self._has_failed or self.node.timers.time() >= self._saved_at + seconds or self._lags_snapshot()
         )
 
-    async def check_directory(self, beside_loop: BesideLoop) -> Directory:
+    async def check_directory(self, beside_loop: RunInThread) -> Directory:
         """Return whether the data directory is still the member's own, and if so, save the records there."""
         node, records, cluster = self.node, self._records, self.node.cluster
         for member_id in [one for one in self._seen if cluster.is_removed(one)]:

@@ -51,7 +51,7 @@ from kvorum.member.integrity.states import (
     ReadFiles,
     RecordState,
     Start,
-    StayOut,
+    StopAsRemoved,
     become,
 )
 from kvorum.member.integrity.status import FileState, PeerStatus
@@ -69,7 +69,7 @@ def decide(state: DataState, seen: Observation) -> Decision:
     elif seen.directory is not Directory.SAME:
         decision = _with_other_directory(state, seen)
     elif remover := _final_remover(seen, evidence):
-        decision = become(DataState.ENDED, StayOut(removed_by(remover, seen.own)))
+        decision = become(DataState.ENDED, StopAsRemoved(removed_by(remover, seen.own)))
     elif state in WITH_RAFT:
         decision = plan_running.decide(state, seen, evidence)
     elif seen.own.files in (FileState.BLANK, FileState.MOVED):

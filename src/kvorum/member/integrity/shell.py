@@ -17,7 +17,7 @@ from kvorum.member.integrity.advice import REPEATED_FORCE, Explanation, RemedyKi
 from kvorum.member.integrity.comparison import unconfirmed_peers
 from kvorum.member.integrity.exchange import NotAdmittedError, Responses, StatusExchange, Urls
 from kvorum.member.integrity.history import FIRST_TERM
-from kvorum.member.integrity.monitor import BesideLoop, Monitor
+from kvorum.member.integrity.monitor import RunInThread, Monitor
 from kvorum.member.integrity.plan_empty import LISTENING_AGE
 from kvorum.member.integrity.records import EmptyJoin, FileCondition, FileSystem, LastStart, MemberRecords
 from kvorum.member.integrity.states import (
@@ -44,7 +44,7 @@ from kvorum.member.peer_connections import ClusterServices
 from kvorum.member.self_repair.admission import Admission, VerifyFiles
 from kvorum.member.self_repair.set_aside import SetAside
 from kvorum.member.start import joining
-from kvorum.member.start.bootstrap import JoinedCluster, MemberParts
+from kvorum.member.start.bootstrap import JoinedCluster, OpenedFiles
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest
 from kvorum.runtime import failpoint
@@ -86,20 +86,20 @@ class ChecksHost:
 
     client: PeerRequests
     files: FileSystem
-    open_files: Callable[[Config, JoinedCluster | None], Awaitable[MemberParts]]
+    open_files: Callable[[Config, JoinedCluster | None], Awaitable[OpenedFiles]]
     """Opens or creates the member's files, as ``Bootstrap.begin`` does."""
     find_members: Callable[[Config], Awaitable[Config]]
     """Checks the flags of an empty member, and returns them with the members from any discovery."""
     new_id: Callable[[], int]
     """Returns 63 random bits."""
-    beside_loop: BesideLoop
+    beside_loop: RunInThread
     archive_obstacle: Callable[[], Awaitable[str]]
     """Returns why the archive forbids an empty cluster, or an empty text."""
     fail: Callable[[BaseException], None]
     """Ends this run of the member."""
     stop_serving: Callable[[], None]
     """Closes the client ports."""
-    stay_out: Callable[[], None]
+    stop_as_removed: Callable[[], None]
     """Ends a member that ``member remove`` or a forced start has removed."""
 
 
@@ -117,7 +117,7 @@ class _Reading:
     removed: set[int]
     responses: dict[str, PeerStatus] = field(default_factory=dict)
     """While the member is empty, the last response from each address."""
-    parts: MemberParts | None = None
+    parts: OpenedFiles | None = None
     """The files while they are open. A member that waits closes them, so that they can be replaced."""
     force: Force = Force.OFF
     """What ``--force-new-cluster`` means for these files, until the member has opened them."""
@@ -180,7 +180,7 @@ class IntegrityChecks:
 
     # --- the run of a member --------------------------------------------------------------------------------
 
-    async def enter(self, http: HttpServer) -> MemberParts:
+    async def enter(self, http: HttpServer) -> OpenedFiles:
         """Return the member's files once it may use them, if ever. ``http`` serves the peer port meanwhile.
 
         Raises:
@@ -215,7 +215,7 @@ class IntegrityChecks:
             return _WAITING_PAUSE * self._election_seconds
         return min(_SHORT_PAUSE * self._election_seconds, _SHORT_PAUSE_SECONDS)
 
-    def _claim(self, parts: MemberParts) -> None:
+    def _claim(self, parts: OpenedFiles) -> None:
         read = self._read
         parts.peer_gate.run = read.status.run
         self._joins_as = self._new_id()  # the last one may be its ID now
@@ -321,7 +321,7 @@ class IntegrityChecks:
     def removed(self) -> None:
         """Stop serving at once (rule 3). With self-repair, the next check decides whether to join anew."""
         if self.admission is None:
-            self._host.stay_out()
+            self._host.stop_as_removed()
         elif self._told_removed_at is None:
             self._told_removed_at = self._time()
             self._running.driver.stop()
@@ -555,13 +555,13 @@ class IntegrityChecks:
                 self._host.fail(RetiredError(action.cause))
             case states.Exit():
                 raise RetiredError(action.cause)
-            case states.StayOut():
-                self._stay_out(action.why)
+            case states.StopAsRemoved():
+                self._stop_as_removed(action.why)
             case Wait() if self._monitor is None:
                 self._close()
 
-    def _stay_out(self, why: Explanation) -> None:
-        self._host.stay_out()
+    def _stop_as_removed(self, why: Explanation) -> None:
+        self._host.stop_as_removed()
         self._log.warn("the member stops, and keeps its files", error=why.cause, advice=why.advice)
         if self._monitor is None:
             raise RetiredError(f"{why.cause}. {why.advice}")
@@ -626,7 +626,7 @@ class IntegrityChecks:
         read.derived_id, founds = joining.derived_ids(self._config)
         read.status = replace(read.status, founds=founds)
 
-    async def _open(self, joined: JoinedCluster | None, *, is_forced: bool = False) -> MemberParts:
+    async def _open(self, joined: JoinedCluster | None, *, is_forced: bool = False) -> OpenedFiles:
         read = self._read
         parts = read.parts = await self._host.open_files(
             replace(self._config, force_new_cluster=is_forced), joined

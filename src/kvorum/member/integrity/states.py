@@ -277,7 +277,7 @@ class Exit:
 
 
 @dataclass(frozen=True)
-class StayOut:
+class StopAsRemoved:
     """Stop as etcd does, and keep the files, because ``member remove`` or a forced start has removed it."""
 
     why: Explanation
@@ -285,7 +285,7 @@ class StayOut:
 
 type Action = (
     ReadFiles | ReadArchive | Start | Found | TakeId | Join | Promote | HandOver | RecordState | Wait
-    | Restart | Exit | StayOut
+    | Restart | Exit | StopAsRemoved
 )  # fmt: skip
 
 

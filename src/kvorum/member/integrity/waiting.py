@@ -11,7 +11,7 @@ from typing import Final, final
 from kvorum import ETCD_VERSION
 from kvorum.api.http.version_and_metrics import metrics_response
 from kvorum.member.integrity.report import STATUS_PATH, RepairReporter
-from kvorum.member.ports import Ports
+from kvorum.api.ports import Ports
 from kvorum.net.http1.types import (
     NO_SNIFF,
     TEXT_PLAIN,

@@ -26,7 +26,7 @@ from kvorum.runtime.out_of_memory import has_ended_callback
 from kvorum.runtime.system.health_socket import answer_health_checks
 from kvorum.runtime.system.process_end import end_at, end_process
 from kvorum.runtime.system.systemd import notify_ready
-from kvorum.server.maintenance.corruption import CorruptionError
+from kvorum.features.scrub.corruption import CorruptionError
 from kvorum.state.auth.tokens import TokenOptionsError
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError

@@ -10,5 +10,5 @@ that. An operator's work can look like such an accident, so every step needs pro
 | ``admission.py`` | carries out the leader's steps |
 | ``set_aside.py`` | the former files of a member that was repaired |
 
-``server/auto_maintenance/removal.py`` removes unreachable members (``--auto-remove-after``).
+``features/maintenance/removal.py`` removes unreachable members (``--auto-remove-after``).
 """

@@ -28,7 +28,7 @@ from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, 
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import Tasks
-from kvorum.server.auto_maintenance.runner import AutomaticMaintenance
+from kvorum.features.maintenance.runner import AutomaticMaintenance
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger, hex_id
 

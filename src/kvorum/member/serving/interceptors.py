@@ -2,17 +2,17 @@
 
 from typing import Final, final
 
-from kvorum.api.audit.file import AuditFile
+from kvorum.features.audit.file import AuditFile
 from kvorum.api.caller import Callers
 from kvorum.api.gate import Gate
-from kvorum.api.load.budgets import Budgets
-from kvorum.api.load.interceptor import LoadCounter
-from kvorum.api.load.outcomes import WorkOutcomes
+from kvorum.features.rate_limits.budgets import Budgets
+from kvorum.features.diagnostics.load_counter import LoadCounter
+from kvorum.features.diagnostics.outcomes import WorkOutcomes
 from kvorum.api.v3.interceptors.call_reports import HandlingTimes, SlowLog
 from kvorum.api.v3.interceptors.read_times import ReadTimes
 from kvorum.api.v3.interceptors.request_checks import RequestChecks
-from kvorum.api.v3.interceptors.slow_calls import SlowCalls
-from kvorum.api.v3.interceptors.tracing import Traces
+from kvorum.features.diagnostics.slow_calls import SlowCalls
+from kvorum.features.tracing.traces import Traces
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.config.settings import Config
 from kvorum.net.calls import Interceptors
@@ -21,7 +21,7 @@ from kvorum.net.metering import Meter
 from kvorum.server.node import Node
 from kvorum.server.observe.durations import Durations
 from kvorum.telemetry.logging import Logger
-lazy from kvorum.api.audit.calls import AuditLog
+lazy from kvorum.features.audit.calls import AuditLog
 
 
 @final

@@ -12,7 +12,7 @@ from kvorum.api.http.health import HealthHandlers
 from kvorum.base.fault_tolerance import fault_tolerance
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.feature_gates import GATES, FeatureGates
-from kvorum.member.start.bootstrap import DiskMetrics, MemberParts
+from kvorum.member.start.bootstrap import DiskMetrics, OpenedFiles
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 from kvorum.runtime.system.build import COMMIT
@@ -133,7 +133,7 @@ def bind_links(metrics: Metrics, node: Node, peers: PeerTransport) -> None:
 
 def bind_metrics(
     driver: Driver,
-    parts: MemberParts,
+    parts: OpenedFiles,
     observer: RpcCounters,
     health: HealthHandlers,
     *,
@@ -208,7 +208,7 @@ def _bind_scrapes(metrics: Metrics) -> None:
     )
 
 
-def _bind_memory(metrics: Metrics, node: Node, parts: MemberParts) -> None:
+def _bind_memory(metrics: Metrics, node: Node, parts: OpenedFiles) -> None:
     def by_pool(field: str) -> dict[tuple[str, ...], int]:
         return {(name,): getattr(pool, field) for name, pool in node.memory.pools.items()}
 

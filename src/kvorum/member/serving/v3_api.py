@@ -7,17 +7,17 @@ from kvorum.api.gate import DATA_METHODS, Gate
 from kvorum.api.v3.auth import AuthService
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.cluster import CheckChange, ClusterService
-from kvorum.api.v3.concurrency.election import ElectionService
-from kvorum.api.v3.concurrency.election_observer import KeptValues
-from kvorum.api.v3.concurrency.local_client import LocalClient
-from kvorum.api.v3.concurrency.lock import LockService
-from kvorum.api.v3.concurrency.queues import Queues
+from kvorum.features.locks.election import ElectionService
+from kvorum.features.locks.election_observer import KeptValues
+from kvorum.features.locks.local_client import LocalClient
+from kvorum.features.locks.lock import LockService
+from kvorum.features.locks.queues import Queues
 from kvorum.api.v3.keep_alive import KeepAliveService
 from kvorum.api.v3.kv import KvService
 from kvorum.api.v3.lease import LeaseService
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.maintenance import MaintenanceService, StatusService
-from kvorum.api.v3.own_services import SpaceService, VersionsService
+from kvorum.features.diagnostics.services import SpaceService, VersionsService
 from kvorum.api.v3.service import Methods, Responder, Writes
 from kvorum.api.v3.watch import WatchService
 from kvorum.base import limits

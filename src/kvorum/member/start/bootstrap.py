@@ -154,7 +154,7 @@ class JoinedCluster:
 
 @final
 @dataclass(frozen=True)
-class MemberParts:
+class OpenedFiles:
     """The opened parts of a member, in a consistent state."""
 
     member_id: int
@@ -229,7 +229,7 @@ class Bootstrap:
         """Whether the member has started before. Flags for the first start are ignored then."""
         return segments.exists(str(self._config.wal_path), self._machine.disk)
 
-    def begin(self, joined: JoinedCluster | None = None) -> MemberParts:
+    def begin(self, joined: JoinedCluster | None = None) -> OpenedFiles:
         """Open or create all files. ``joined`` is the cluster that a member without data joins.
 
         Raises:
@@ -319,7 +319,7 @@ class Bootstrap:
         )
         return self._machine.limit_raft(config)
 
-    def _start_new(self, lock: DirectoryLock, joined: JoinedCluster | None) -> MemberParts:
+    def _start_new(self, lock: DirectoryLock, joined: JoinedCluster | None) -> OpenedFiles:
         config = self._config
         if exists(config.database_path):
             self._restore_copied_backup(may_restore=joined is None)
@@ -398,7 +398,7 @@ class Bootstrap:
         wal: Wal,
         store: Store,
         lock: DirectoryLock,
-    ) -> MemberParts:
+    ) -> OpenedFiles:
         self._log_start("starting local member", local.id, cluster_id)
         config = self._raft_config(local.id)
         if members:
@@ -407,13 +407,13 @@ class Bootstrap:
             raft = RawNode(config)
         cluster = self._cluster(cluster_id, local.id, store)
         cluster.assume(members)
-        return MemberParts(
+        return OpenedFiles(
             local.id, cluster, raft, wal, store, self._snapshotter, lock, 0, self._disk_metrics
         )
 
     def _repeat_first_start(
         self, metadata: Metadata, wal: Wal, store: Store, lock: DirectoryLock
-    ) -> MemberParts:
+    ) -> OpenedFiles:
         if not self._config.initial_cluster:
             raise BootstrapError(
                 "the first start ended before the discovered members were written to the log in"
@@ -435,7 +435,7 @@ class Bootstrap:
             )
         return self._start_raft(cluster_id, local, members, wal, store, lock)
 
-    def _restart(self, lock: DirectoryLock) -> MemberParts:
+    def _restart(self, lock: DirectoryLock) -> OpenedFiles:
         snapshot, recovered = self._recover_log()
         try:
             metadata = self._parse_metadata(recovered)
@@ -474,7 +474,7 @@ class Bootstrap:
             "restarting local member", metadata.NodeID, metadata.ClusterID, commit_index=raft.commit
         )
         cluster.report_recovered()
-        return MemberParts(
+        return OpenedFiles(
             metadata.NodeID,
             cluster,
             raft,

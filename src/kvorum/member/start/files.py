@@ -18,7 +18,7 @@ from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.telemetry.logging import Logger
-lazy from kvorum.member.start.bootstrap import MemberParts
+lazy from kvorum.member.start.bootstrap import OpenedFiles
 
 PRIVATE_MODE: Final = 0o700
 
@@ -50,7 +50,7 @@ def make_private(path: str, log: Logger, *, synced: bool = True) -> None:
 class MemberFiles:
     """The log and snapshot files, as ``Snapshots`` uses them."""
 
-    def __init__(self, config: Config, parts: MemberParts, sink: SnapshotSink) -> None:
+    def __init__(self, config: Config, parts: OpenedFiles, sink: SnapshotSink) -> None:
         self._config: Final = config
         self._wal: Final = parts.wal
         self._snapshotter: Final = parts.snapshotter

@@ -15,7 +15,7 @@ from kvorum.member.integrity.report import RepairReporter
 from kvorum.member.integrity.shell import ChecksHost, IntegrityChecks
 from kvorum.member.integrity.waiting import Waiting
 from kvorum.member.migrate import import_etcd_member
-from kvorum.member.start.bootstrap import Bootstrap, JoinedCluster, MemberParts
+from kvorum.member.start.bootstrap import Bootstrap, JoinedCluster, OpenedFiles
 from kvorum.member.start.files import make_private
 from kvorum.member.start.joining import find_members
 from kvorum.member.start.leftovers import check_leftovers
@@ -31,10 +31,10 @@ lazy from kvorum.member.start.listed_peers import check_name
 
 @final
 class Opening:
-    """The way of one member to its files. ``ChecksHost`` describes ``fail`` and ``stay_out``."""
+    """The way of one member to its files. ``ChecksHost`` describes ``fail`` and ``stop_as_removed``."""
 
     def __init__(
-        self, starting: StartingMember, fail: Callable[[BaseException], None], stay_out: Callable[[], None]
+        self, starting: StartingMember, fail: Callable[[BaseException], None], stop_as_removed: Callable[[], None]
     ) -> None:
         config, log, tls = starting.config, starting.log, starting.security.to_peers
         self.starting: Final = starting
@@ -56,7 +56,7 @@ class Opening:
             archive_obstacle=self._archive_obstacle,
             fail=fail,
             stop_serving=self._stop_serving,
-            stay_out=stay_out,
+            stop_as_removed=stop_as_removed,
             open_files=self._open_files,
         )
         self.checks: Final = IntegrityChecks(config, host, log)
@@ -71,7 +71,7 @@ class Opening:
         self.had_data = False
         self.bootstrap: Bootstrap
 
-    async def open(self) -> MemberParts:
+    async def open(self) -> OpenedFiles:
         """Return the opened files. That may have to wait for other members, or for an operator."""
         config, ports = self._config, self.starting.ports
         self.expiry.start()
@@ -82,7 +82,7 @@ class Opening:
         ports.serve_metrics()
         return await self.checks.enter(ports.peer_http)
 
-    async def _open_files(self, config: Config, joined: JoinedCluster | None) -> MemberParts:
+    async def _open_files(self, config: Config, joined: JoinedCluster | None) -> OpenedFiles:
         check_leftovers(config)
         await asyncio.to_thread(
             import_etcd_member.convert_if_needed, config.data_dir, config.wal_dir, self._log

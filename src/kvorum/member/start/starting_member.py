@@ -4,20 +4,20 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import ETCD_VERSION, __version__
-from kvorum.api.load.limit_file import read_rules
-from kvorum.api.v3.interceptors.tracing import Traces, open_traces
+from kvorum.features.rate_limits.limit_file import read_rules
+from kvorum.features.tracing.traces import Traces, open_traces
 from kvorum.base.duration import MILLISECOND, Duration
 from kvorum.config.settings import MILLION, Config
-from kvorum.member.ports import Ports, advertise_bound_ports
+from kvorum.api.ports import Ports, advertise_bound_ports
 from kvorum.member.security import Security
-from kvorum.member.services import Services
-from kvorum.member.serving.audit_log import close_audit_log, open_audit_log
+from kvorum.runtime.services import Services
+from kvorum.features.audit.feature import close_audit_log, open_audit_log
 from kvorum.member.start.advertised_urls import choose_local_address
 from kvorum.member.tokens import Tokens
 from kvorum.runtime.system.build import COMMIT
 from kvorum.storage.wal import segments
 from kvorum.telemetry.logging import Logger
-lazy from kvorum.member.archiving import Archiving
+lazy from kvorum.features.archive.feature import Archiving
 lazy from kvorum.member.process.mlock import lock_memory
 
 

@@ -22,7 +22,7 @@ from kvorum.net.http2 import frames
 from kvorum.net.http2.frames import encode_fields
 from kvorum.net.http2.requests import Request
 from kvorum.net.metering import Meter
-from kvorum.net.vital import VITAL_METHODS
+from kvorum.net.priority_calls import VITAL_METHODS
 
 GRPC_KEEPALIVE_MIN_TIME_SECONDS: Final = 5.0
 """``--grpc-keepalive-min-time``: pings that follow each other faster than this count as strikes."""

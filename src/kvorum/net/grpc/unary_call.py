@@ -45,7 +45,7 @@ from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE
 from kvorum.net.http2.requests import Request
 from kvorum.net.http2.streams import OPEN
 from kvorum.net.metering import LARGE_BYTES
-from kvorum.net.vital import HEALTH_READ
+from kvorum.net.priority_calls import HEALTH_READ
 from kvorum.proto.parsed_request import NOT_PARSED
 
 REPORTED_REQUEST_BYTES: Final = 16 * 1024

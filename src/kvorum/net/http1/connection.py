@@ -26,7 +26,7 @@ from kvorum.net.http1.parser import BodyReader, RequestParser
 from kvorum.net.http1.types import ExtraInfo, HttpRequest, HttpResponse
 from kvorum.net.http1.uncompiled import close_after
 from kvorum.net.sockets import end_sending
-from kvorum.net.vital import ALL_HTTP, LOGIN_HTTP
+from kvorum.net.priority_calls import ALL_HTTP, LOGIN_HTTP
 from kvorum.runtime import scheduler
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import paced

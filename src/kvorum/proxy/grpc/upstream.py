@@ -24,7 +24,7 @@ from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.client.watching.progress import is_reliable_version
 from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY, RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
 from kvorum.net.http2.frames import encode_fields
-from kvorum.net.vital import VITAL_METHODS
+from kvorum.net.priority_calls import VITAL_METHODS
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.history import SeenHistory, header_of, linearizable_count
 from kvorum.proxy.grpc.routes import MemberRoute, Routes

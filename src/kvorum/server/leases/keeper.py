@@ -38,7 +38,7 @@ from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.runtime.timers import Timers
 from kvorum.server.leases.requests import LeaseRequests
 from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Done, ProposeAsLeader
+from kvorum.server.proposals import Done, ProposeAsLeader
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.state.lease.lessor import Lessor

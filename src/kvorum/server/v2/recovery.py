@@ -34,7 +34,7 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.runtime.timers import Timers, pause
 from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER, PeerRequests
-from kvorum.server.propose import Propose
+from kvorum.server.proposals import Propose
 from kvorum.server.v2.store import V2Server
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import LocalWork, Result

@@ -25,7 +25,7 @@ from kvorum.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoS
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.timers import Timers, until_next_period
 from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Propose
+from kvorum.server.proposals import Propose
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger, hex_id

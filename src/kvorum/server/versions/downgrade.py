@@ -15,7 +15,7 @@ from kvorum import errors
 from kvorum.cluster.membership import Cluster
 from kvorum.proto.membership_pb2 import DowngradeInfoSetRequest
 from kvorum.runtime.callbacks import settle
-from kvorum.server.propose import Propose
+from kvorum.server.proposals import Propose
 from kvorum.server.versions.cluster_version import OLDEST_TARGET, Version, parse_version
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result

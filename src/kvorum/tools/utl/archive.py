@@ -11,13 +11,13 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple, final
 
-from kvorum.archive.catalogue import ArchivedTimeline, Target, choose, read_timelines
-from kvorum.archive.encryption import Identities
-from kvorum.archive.errors import ArchiveError
-from kvorum.archive.names import Position, cluster_of
-from kvorum.archive.restore import moments, replay
-from kvorum.archive.restore.verify import Verified, verify
-from kvorum.archive.state_hash import hash_state
+from kvorum.features.archive.catalogue import ArchivedTimeline, Target, choose, read_timelines
+from kvorum.features.archive.encryption import Identities
+from kvorum.features.archive.errors import ArchiveError
+from kvorum.features.archive.names import Position, cluster_of
+from kvorum.features.archive.restore import moments, replay
+from kvorum.features.archive.restore.verify import Verified, verify
+from kvorum.server.checks.state_hash import hash_state
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.steps import finish
 from kvorum.base.utc import time_text

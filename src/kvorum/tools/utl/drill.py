@@ -2,10 +2,10 @@
 
 from typing import NamedTuple
 
-from kvorum.archive.catalogue import ArchivedTimeline
-from kvorum.archive.errors import ArchiveError
-from kvorum.archive.restore.drill import Comparison, Drill, drill
-from kvorum.archive.state_hash import V2_KEYS
+from kvorum.features.archive.catalogue import ArchivedTimeline
+from kvorum.features.archive.errors import ArchiveError
+from kvorum.features.archive.restore.drill import Comparison, Drill, drill
+from kvorum.server.checks.state_hash import V2_KEYS
 from kvorum.base.utc import time_text
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.utl.backup import warn

@@ -14,7 +14,7 @@ from time import time_ns
 from typing import Any, Final
 
 from kvorum import ETCD_VERSION, __version__
-from kvorum.archive.errors import ArchiveError
+from kvorum.features.archive.errors import ArchiveError
 from kvorum.base.go_json import json_text
 from kvorum.base.golang import human_bytes
 from kvorum.base.presence import exists, is_dir
@@ -42,8 +42,8 @@ from kvorum.tools.utl.datadir import DataDir, DataDirError
 from kvorum.tools.utl.examples import EXAMPLES
 from kvorum.tools.utl.piped_backup import backup_file, backup_name, is_piped
 from kvorum.tools.utl.reservation import describe, reserving
-lazy from kvorum.archive.catalogue import Target
-lazy from kvorum.archive.names import cluster_of
+lazy from kvorum.features.archive.catalogue import Target
+lazy from kvorum.features.archive.names import cluster_of
 lazy from kvorum.tools.cli.typed_time import parse_time
 lazy from kvorum.tools.utl import archive, prune
 lazy from kvorum.tools.utl.convert import convert_directory, convert_to_etcd

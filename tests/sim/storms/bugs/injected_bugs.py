@@ -9,10 +9,10 @@ from typing import Final
 
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_requests
-from kvorum.api.v3.concurrency.local_client import LocalClient
-from kvorum.api.v3.concurrency.queues import Queues
-from kvorum.archive.restore import moments
-from kvorum.archive.retention import Retention
+from kvorum.features.locks.local_client import LocalClient
+from kvorum.features.locks.queues import Queues
+from kvorum.features.archive.restore import moments
+from kvorum.features.archive.retention import Retention
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
 from kvorum.cluster.remote_lease_renewal import RemoteLessor
@@ -21,13 +21,13 @@ from kvorum.member.migrate import force_new_cluster
 from kvorum.net.http1.client import HttpClient
 from kvorum.raft.core import Raft
 from kvorum.raft.rawnode import RawNode
-from kvorum.server import propose, publish
+from kvorum.server import proposals, publish
 from kvorum.server.apply_queue import ApplyQueue
 from kvorum.server.driver import Driver
 from kvorum.server.leases.backlog import LeaseBacklog
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.maintenance.background_jobs import BackgroundJobs, Hashes
-from kvorum.server.propose import Proposals
+from kvorum.server.proposals import Proposals
 from kvorum.server.proposer import Proposer
 from kvorum.server.reads import linearizable as reads
 from kvorum.server.reads.linearizable import LinearizableReads

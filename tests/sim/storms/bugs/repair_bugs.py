@@ -12,7 +12,7 @@ from kvorum.member.integrity.status import Promise
 from kvorum.member.self_repair import admission_planner
 from kvorum.member.self_repair.set_aside import SetAside
 from kvorum.raft.rawnode import RawNode
-from kvorum.server.auto_maintenance.removal import RemoveUnreachable
+from kvorum.features.maintenance.removal import RemoveUnreachable
 from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import do_nothing
 from tests.sim.storms.bugs import repair_patches as patches

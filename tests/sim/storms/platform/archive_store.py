@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final, final
 
-from kvorum.archive.errors import ArchiveError
+from kvorum.features.archive.errors import ArchiveError
 
 REFUSALS: Final = ("put", "blocks", "list", "delete")
 """The kinds of request that the store can refuse. ``blocks`` are the uploads of snapshots."""

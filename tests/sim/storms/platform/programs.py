@@ -6,7 +6,7 @@ from typing import Final
 
 from kvorum.runtime.helpers import child
 from kvorum.sim.platform.programs import PROGRAMS, Programs, readable
-from kvorum.storage.check import scrub_files
+from kvorum.features.scrub import file_process as scrub_files
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 
 
@@ -18,4 +18,4 @@ def _scrub(arguments: Sequence[str]) -> int:
         return scrub_files.main((copy, map_bytes, *identity))
 
 
-STORM_PROGRAMS: Final[Programs] = {**PROGRAMS, "kvorum.storage.check.scrub_files": _scrub}
+STORM_PROGRAMS: Final[Programs] = {**PROGRAMS, "kvorum.features.scrub.file_process": _scrub}

@@ -15,8 +15,8 @@ import pytest
 from pyrage import x25519
 
 from kvorum import __version__
-from tests.archive.small_s3 import URL, SmallS3, use_store
-from tests.archive.support import archiving
+from tests.features.archive.small_s3 import URL, SmallS3, use_store
+from tests.features.archive.support import archiving
 from tests.support.certificates import Authority
 from tests.support.clients.console import console_of
 from tests.support.process import Member, Program, clean_environment

@@ -10,8 +10,8 @@ from tempfile import TemporaryFile
 from google.protobuf import json_format
 from hpack import Encoder
 
-from kvorum.api.json import from_json, to_json
-from kvorum.api.v2.key_request import parse_key_request
+from kvorum.features.gateway import from_json, to_json
+from kvorum.features.v2.key_request import parse_key_request
 from kvorum.base.steps import finish
 from kvorum.cluster.peer import codec as peer
 from kvorum.net.grpc import messages
@@ -37,7 +37,7 @@ from kvorum.storage.wal import record
 from kvorum.storage.wal.decoder import SegmentDecoder
 from kvorum.storage.wal.reader import LogReader, decode_marker
 from kvorum.telemetry.logging import Logger
-from tests.api.v2.test_key_request import FORM, NOW, NoExchange, request_of
+from tests.features.v2.test_key_request import FORM, NOW, NoExchange, request_of
 from tests.net.http2.engine_kit import REQUEST, Peer
 from tests.raft.entries import encode_entry
 

@@ -22,7 +22,7 @@ from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.wal import Wal
 from kvorum.tools.utl.datadir import DataDir
 from kvorum.tools.utl.maintenance import defragment
-from tests.archive.support import archiving, wait_archived
+from tests.features.archive.support import archiving, wait_archived
 from tests.support import process
 from tests.support.client import Client, op_delete, op_put
 from tests.support.clients.etcdctl import Etcdctl

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from tests.archive.support import contents as files_in
+from tests.features.archive.support import contents as files_in
 from tests.support import process
 from tests.support.client import Client
 from tests.support.cluster import forming

@@ -6,8 +6,8 @@ import shutil
 import lmdb
 import pytest
 
-from kvorum.archive.catalogue import read_timelines
-from tests.archive.support import archiving, wait_archived
+from kvorum.features.archive.catalogue import read_timelines
+from tests.features.archive.support import archiving, wait_archived
 from tests.support import process
 from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl

@@ -12,7 +12,7 @@ from kvorum.server.checks.log_note import update_note
 from kvorum.storage.mvcc.checksum import seal
 from kvorum.storage.mvcc.keyvalue import lease_of, mod_revision_of, value_of
 from kvorum.storage.wal.expected import LogEnd
-from tests.archive.support import archiving, wait_archived
+from tests.features.archive.support import archiving, wait_archived
 from tests.support import process
 from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl

@@ -3,7 +3,7 @@
 A learner may lag without bound, so it answers only requests that don't need the newest state. A client can
 refuse to be served by a partitioned member: it sets "hasleader" in its metadata. ``long_lived_streams.py``
 repeats that check for streams that stay open. ``api/gate.py`` checks permissions. A member whose data
-differs from that of the others refuses the calls that would use it (``member/scrub/scrubber.py``).
+differs from that of the others refuses the calls that would use it (``features/scrub/scrubber.py``).
 
 Source: etcd ``api/v3rpc/interceptor.go`` (newUnaryInterceptor, newStreamInterceptor), ``util.go``
 (isRPCSupportedForLearner).

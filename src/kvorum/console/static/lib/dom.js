@@ -154,7 +154,7 @@ export function saveFile(content, fileName) {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-/** The socket through which a member's console calls that member (member/serving/console.py). */
+/** The socket through which a member's console calls that member (features/console/relay.py). */
 const PRIVATE_SOCKET = /(?:unix:\/\/)?\/[^\s(]*\/kvorum-\w{8}\/member\b/g;
 const CODE_OR_MOMENT = /`([^`]+)`|(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC)/;
 

@@ -1,7 +1,7 @@
 """The part of an archive that is provably the history of a member.
 
 The cluster ID proves nothing, because a restored cluster and one that has started empty may have the same. A
-mark does: it identifies an entry and all entries before it (``archive/names.py``). A timeline counts if the
+mark does: it identifies an entry and all entries before it (``features/archive/names.py``). A timeline counts if the
 member's log has one of its marks, or if the member's note of its last upload names it. It counts only up to
 the last shared mark if the log contradicts a later one.
 """
@@ -11,11 +11,11 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import final
 
-from kvorum.archive.batches import batches_in
-from kvorum.archive.catalogue import ArchivedTimeline, Span, Target
-from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.names import Mark, mark_of
-from kvorum.archive.restore import replay
+from kvorum.features.archive.batches import batches_in
+from kvorum.features.archive.catalogue import ArchivedTimeline, Span, Target
+from kvorum.features.archive.errors import ArchiveError, DamagedError
+from kvorum.features.archive.names import Mark, mark_of
+from kvorum.features.archive.restore import replay
 from kvorum.raft.types import Entry
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.utl.archive import open_timelines

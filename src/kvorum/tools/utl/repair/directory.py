@@ -13,7 +13,7 @@ from typing import Final, final
 
 from google.protobuf.message import DecodeError
 
-from kvorum.archive.names import cluster_of
+from kvorum.features.archive.names import cluster_of
 from kvorum.base.presence import exists, is_file
 from kvorum.base.procedures import repair_files, replace_member
 from kvorum.cluster import request_ids

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from kvorum.api.v2.users import User as V2User
+from kvorum.api.v2_auth.users import User as V2User
 from kvorum.base.keyset import name_of
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.migrate.new_cluster import revision_now

@@ -35,8 +35,8 @@ from kvorum.tools.ctl.commands.keys import Params, Words, refuse_empty_prefix
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.response_format import lease_id
 from kvorum.tools.ctl.session import Session
-lazy from kvorum.archive.catalogue import Target
-lazy from kvorum.archive.errors import ArchiveError
+lazy from kvorum.features.archive.catalogue import Target
+lazy from kvorum.features.archive.errors import ArchiveError
 lazy from kvorum.tools.utl.archive import keys_in_archive
 
 _SHOWN_KEY_BYTES: Final = 200

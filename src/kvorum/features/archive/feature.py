@@ -1,0 +1,117 @@
+"""Creates a member's archiver from the flags ``--archive-*``."""
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from typing import Final, final
+
+from kvorum.features.archive.archiver import ArchiveOptions, Archiver
+from kvorum.features.archive.encryption import Recipients
+from kvorum.features.archive.errors import ArchiveError
+from kvorum.features.archive.names import cluster_of
+from kvorum.features.archive.planner import Schedule
+from kvorum.features.archive.precautions import Precautions, timelines_in
+from kvorum.features.archive.recipient_check import RecipientCheck
+from kvorum.features.archive.stores import open_store
+from kvorum.features.archive.surroundings import Surroundings, beside_loop
+from kvorum.base.presence import exists
+from kvorum.base.procedures import restore_backup
+from kvorum.config.flags import FlagError
+from kvorum.config.settings import Config
+from kvorum.raft.rawnode import RawNode
+from kvorum.server.clocks.revision_clock import RevisionClock
+from kvorum.server.node import Node
+from kvorum.server.snapshots.transfer import SnapshotSource
+from kvorum.storage.layout import ARCHIVE_EMPTY_START_FILE, ARCHIVE_TIMELINE_FILE
+from kvorum.telemetry.logging import Logger
+
+_LEAST_LAG_SECONDS: Final = 0.1
+_LISTING_SECONDS: Final = 5.0
+"""For so long, an archive that does not respond delays a first start."""
+_FILE_TIME_ERROR_MS: Final = 20
+"""The kernel takes the times of files from a clock that advances only with its ticks."""
+
+
+@final
+class Archiving:
+    """The checked flags. Create it before the member opens its log. Raises FlagError."""
+
+    def __init__(self, config: Config) -> None:
+        try:
+            self._store: Final = open_store(config.archive_url)
+        except ArchiveError as error:
+            raise FlagError(f"--archive-url: {error}") from None
+        try:
+            self._recipients: Final = (
+                Recipients(config.archive_recipient) if config.archive_recipient else None
+            )
+        except ArchiveError as error:
+            raise FlagError(f"--archive-recipient: {error}") from None
+        if cluster_of(self._store.url.rpartition("/")[2]) is not None:
+            raise FlagError("--archive-url names one timeline of an archive: leave out its last part")
+        if config.archive_max_lag.seconds < _LEAST_LAG_SECONDS:
+            raise FlagError("--archive-max-lag must be at least 100ms")
+        if config.archive_snapshot_interval <= 0 or config.archive_retention < 0:
+            raise FlagError("--archive-snapshot-interval must be above 0, and --archive-retention not below")
+        self._config: Final = config
+        self._log_written_ms = 0
+        with suppress(OSError, ValueError):  # a new member has no log
+            self._log_written_ms = _FILE_TIME_ERROR_MS + (
+                max(each.stat().st_mtime_ns for each in config.wal_path.glob("*.wal")) // 10**6
+            )
+        has_data = self._log_written_ms or exists(config.database_path)  # a copied backup has no log yet
+        self._starts_empty = not has_data and config.initial_cluster_state == "new"
+
+    def has_joined(self) -> None:
+        """Note that the member has a new log, which it gets from a running cluster."""
+        self._log_written_ms, self._starts_empty = 0, False
+
+    async def obstacle_to_founding(self) -> str:
+        """Return why an empty cluster must not begin beside this archive, or an empty text."""
+        store, is_unattended = self._store, self._config.auto_join
+        try:
+            async with asyncio.timeout(None if is_unattended else _LISTING_SECONDS):
+                timelines = await beside_loop(partial(timelines_in, store))
+                if not timelines:
+                    await beside_loop(store.create)  # this fails below the mount point of a missing disk
+                    timelines = await beside_loop(partial(timelines_in, store))  # it may be mounted by now
+        except (ArchiveError, OSError) as error:
+            if not is_unattended:  # the archiver reports the failure, and later any timeline that it finds
+                return ""
+            return f"the archive may have the cluster's data, but is not mounted or not accessible: {error}"
+        if not timelines:
+            return ""
+        return (
+            f"no member has data, but the archive {store.url} has the timeline {max(timelines)}: check"
+            " --data-dir and the mounts. To start an empty cluster, give it another --archive-url. If the"
+            f" data is lost, restore it from the archive. {restore_backup()}"
+        )
+
+    def archiver(
+        self, node: Node, raft: RawNode, source: SnapshotSource, clock: RevisionClock, log: Logger
+    ) -> Archiver:
+        """Return the archiver of a node that has not started yet."""
+        config = self._config
+        schedule = Schedule(
+            config.archive_max_lag.seconds,
+            config.archive_snapshot_interval.seconds,
+            config.archive_retention.seconds,
+        )
+        marker = config.member_path / ARCHIVE_EMPTY_START_FILE
+        if self._starts_empty:
+            marker.touch()
+        return Archiver(
+            self._store,
+            ArchiveOptions(
+                schedule, config.member_path / ARCHIVE_TIMELINE_FILE, self._log_written_ms, self._recipients
+            ),
+            log,
+            node=node,
+            raft=raft,
+            source=source,
+            clock=clock.wall,
+            confirmed=lambda: clock.confirmed,
+            surroundings=Surroundings(),
+            precautions=Precautions(self._store, (config.member_path, config.wal_path), marker),
+            recipient_check=RecipientCheck(self._store, self._recipients, node.position.member_id),
+        )

@@ -1,0 +1,12 @@
+"""The scrubber: finds damage that no request has met yet, and data that differs from the other members'.
+
+| module | contents |
+|---|---|
+| ``scrubber.py`` | when a scrub runs, and what follows from its findings |
+| ``files.py`` | has a helper process read the member's files (``features/scrub/file_process.py``) |
+| ``digests.py`` | hashes this member's data at a low priority, also for the other members |
+| ``comparison.py`` | asks the other members, and decides which side is wrong |
+| ``pace.py`` | the rests between slices of work |
+| ``record.py`` | the file with the schedule and a found difference |
+| ``service.py`` | the call of ``kvorumctl scrub``, and the start in a real member |
+"""

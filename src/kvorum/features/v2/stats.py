@@ -1,0 +1,86 @@
+"""``/v2/stats``: the state of this member, of the leader's followers, and of the store.
+
+Source of behaviour: etcd 3.4.23 ``v2http/client.go`` (statsHandler), ``v2stats/server.go``, ``leader.go``.
+"""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from kvorum.features.v2.responses import MessageError
+from kvorum.base.duration import Duration
+from kvorum.base.go_json import json_string
+from kvorum.cluster.membership import Cluster
+from kvorum.cluster.peer.metrics import PeerMetrics
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
+from kvorum.server.position import MemberPosition
+from kvorum.server.v2.store import V2Server
+from kvorum.storage.v2.times import format_time
+from kvorum.telemetry.logging import hex_id
+
+PREFIX: Final = "/v2/stats"
+
+
+@final
+class StatsHandlers:
+    """Handles the three routes.
+
+    ``clock`` returns nanoseconds since 1970, ``loop_time`` the event loop's time in seconds.
+    """
+
+    def __init__(
+        self,
+        position: MemberPosition,
+        v2: V2Server,
+        cluster: Cluster,
+        peers: PeerMetrics,
+        name: str,
+        clock: Callable[[], int],
+        loop_time: Callable[[], float],
+    ) -> None:
+        self._position: Final = position
+        self._v2: Final = v2
+        self._cluster: Final = cluster
+        self._peers: Final = peers
+        self._name: Final = name
+        self._clock: Final = clock
+        self._loop_time: Final = loop_time
+        self._started: Final = clock()
+
+    def install(self, http: HttpServer) -> None:
+        """Register the routes."""
+        http.route("GET", PREFIX + "/store", self.store)
+        http.route("GET", PREFIX + "/self", self.self_stats)
+        http.route("GET", PREFIX + "/leader", self.leader)
+
+    def store(self, request: HttpRequest) -> HttpResponse:
+        """Return the store's counters."""
+        return HttpResponse(200, self._v2.stats_json(), (APPLICATION_JSON,))
+
+    def self_stats(self, request: HttpRequest) -> HttpResponse:
+        """Return this member's name, state and leader."""
+        position = self._position
+        state = "StateLeader" if position.is_leader else "StateFollower"
+        leader = hex_id(position.leader) if position.leader else ""
+        uptime = Duration.from_seconds(self._loop_time() - position.leader_since)
+        since = format_time(self._clock() - uptime)
+        text = (
+            f'{{"name":{json_string(self._name)},"id":"{hex_id(position.member_id)}","state":"{state}",'
+            f'"startTime":"{format_time(self._started)}","leaderInfo":{{"leader":"{leader}",'
+            f'"uptime":"{uptime}","startTime":"{since}"}},'
+            f"{self._peers.appends_json()}}}"
+        )
+        return HttpResponse(200, text.encode(), (APPLICATION_JSON,))
+
+    def leader(self, request: HttpRequest) -> HttpResponse:
+        """Return the followers. Only the leader answers."""
+        position = self._position
+        if not position.is_leader:
+            return MessageError(403, "not current leader").response()
+        followers = ",".join(
+            f'"{hex_id(member.id)}":{self._peers.follower_json(hex_id(member.id))}'
+            for member in self._cluster.listed()
+            if member.id != position.member_id
+        )
+        text = f'{{"leader":"{hex_id(position.member_id)}","followers":{{{followers}}}}}'
+        return HttpResponse(200, text.encode(), (APPLICATION_JSON,))

@@ -1,1 +1,0 @@
-"""Reads all files of a running member for its scrubber (``member/scrub/``)."""
