@@ -212,7 +212,7 @@ def test_it_starts_again_if_its_sockets_are_removed(kvorum: Member) -> None:
 @pytest.mark.long
 def test_an_idle_process_ends(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member.etcd") as inside:
-        console = ServedConsole(inside.member.running.console_address)
+        console = ServedConsole(inside.member.running.console.address)
         console.call("about")
         (child,) = console_processes(os.getpid())
         inside.skip(limits.IDLE_SECONDS + 1)

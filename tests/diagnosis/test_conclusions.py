@@ -16,7 +16,7 @@ from kvorum.member.integrity import advice
 from kvorum.member.integrity.advice import Explanation
 from kvorum.member.integrity.conclusions import conclude, listens_elsewhere
 from kvorum.member.integrity.evidence import Evidence
-from kvorum.member.self_repair.admission_planner import JoinRefusedError
+from kvorum.member.integrity.self_repair.admission_planner import JoinRefusedError
 from kvorum.proto.checkup_pb2 import Conclusion, CurrentProblem, WaitingMember
 from tests.diagnosis.test_doctor import NOW, member
 from tests.diagnosis.test_self_repair import findings, running, status, with_log

@@ -65,7 +65,7 @@ async def count_idle_work(folder, selector):
     await member.start()
     try:
         sys.setprofile(selector.profile)  # from now on, so that no thread works unnoticed
-        while not member.running._archiver._is_asleep:  # noqa: ASYNC110 - it has uploaded its snapshot then
+        while not member.running.early.archive.archiver._is_asleep:  # noqa: ASYNC110 - it has uploaded its snapshot then
             await asyncio.sleep(0.1)
         selector.is_skipping = True
         await asyncio.sleep(SECONDS)

@@ -3,9 +3,9 @@
 import asyncio
 import math
 
-from kvorum.features.gateway.direct import DirectConnection, prepare
 from kvorum.api.v3.kv_requests import PUT, KvRequests
 from kvorum.errors import CANCELLED, ERR_PERMISSION_DENIED, OK, PERMISSION_DENIED
+from kvorum.features.gateway.direct import DirectConnection, prepare
 from kvorum.net.calls import Interceptor, Interceptors
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.metering import LARGE_BYTES, Meter

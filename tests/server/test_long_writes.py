@@ -475,7 +475,7 @@ def test_an_interrupted_entry_is_applied_again(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         fill(client)
         revision = client.status().header.revision
-        next_pause(inside, inside.member.running.driver.stop)
+        next_pause(inside, inside.member.running.core.driver.stop)
         with pytest.raises(grpc.RpcError):
             client.delete(b"k", b"l")
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:

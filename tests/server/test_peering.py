@@ -33,7 +33,7 @@ def add_learner(inside: Inside) -> None:
 
 async def send(inside: Inside, message: Message) -> None:
     """Send the member its own database as that of a snapshot."""
-    callbacks = inside.member.running._transport.callbacks
+    callbacks = inside.member.running.core.transport.callbacks
     outgoing = await callbacks.source.open_for_member()
 
     async def pieces() -> AsyncIterator[bytes]:
@@ -51,7 +51,7 @@ def test_outdated_snapshots_do_not_block_the_next(tmp_path: Path) -> None:
         client.put(b"key", b"value")
         for index in (1000, 1010, 1020, 1030):
             inside.run(send(inside, snapshot(inside, index, term=1)))
-            assert not inside.member.running._transport.callbacks.sink.has(index)
+            assert not inside.member.running.core.transport.callbacks.sink.has(index)
         assert client.get(b"key") == b"value"
 
 
@@ -99,7 +99,7 @@ def test_messages_for_another_member_do_not_block_the_loop(tmp_path: Path) -> No
 
 def test_unknown_senders_are_not_recorded(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside:
-        member, transport = inside.node.position.member_id, inside.member.running._transport
+        member, transport = inside.node.position.member_id, inside.member.running.core.transport
 
         def receive() -> list[int]:
             for sender in (member, *range(1000, 2000)):

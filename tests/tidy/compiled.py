@@ -265,7 +265,10 @@ REVIEWED = {
     },
     recursion: {
         "features/audit/calls": ("_operations", _NESTING),
-        "features/gateway/from_json": ("_fill _set", "follows a parsed document, whose depth the JSON parser bounds"),
+        "features/gateway/from_json": (
+            "_fill _set",
+            "follows a parsed document, whose depth the JSON parser bounds",
+        ),
         "features/gateway/to_json": (
             "write_small _write_large _short_value _write_long_value",
             "follows a response, which is nested as deeply as its request",

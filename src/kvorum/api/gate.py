@@ -7,7 +7,8 @@ As in etcd, the v2 and the v3 API have separate users. This module checks those 
 user by a token or by the certificate of its connection. Rules that need no key are checked before the handler
 runs. Permissions for keys are checked when a read runs or a log entry is applied
 (``state/apply/access.py``). The v2 API keeps its users in its own tree; its handlers check them
-(``api/v2_auth/credentials.py``), and ``api/v2_auth/guard.py`` applies them to calls while v3 has no authentication.
+(``api/v2_auth/credentials.py``), and ``api/v2_auth/guard.py`` applies them to calls while v3 has no
+authentication.
 
 The rules are those of etcd 3.7.1. etcd 3.5.1 answered MemberList, Status, Alarm and the lease calls without a
 login, and let every user compact, move the leader and raise alarms (CVE-2026-33413).

@@ -6,11 +6,11 @@ the client must be root there. v2's root is never enough while authentication is
 a member of etcd lets any client enable authentication for v2, and so become root there.
 """
 
-from typing import Any, Final, final
+from typing import Any, Final, NamedTuple, final
 
 from kvorum.api.http.v3_users import V3Users
-from kvorum.api.v2_auth.credentials import UpToDate, V2Access
-from kvorum.features.v2.responses import MessageError
+from kvorum.api.v2_auth.credentials import Credentials, UpToDate, V2Access
+from kvorum.api.v2_auth.errors import MessageError
 from kvorum.api.v2_auth.guard import V2Guard
 from kvorum.errors import ERR_PERMISSION_DENIED, EtcdError
 from kvorum.net.grpc.unary_call import UnaryCall
@@ -85,6 +85,14 @@ class MembershipAccess:
                 {"method": call.method, "remote-addr": call.peer},
             )
             raise ERR_PERMISSION_DENIED
+
+
+class V2Auth(NamedTuple):
+    """The users of v2, and the checks that use them."""
+
+    credentials: Credentials
+    access: V2Access
+    membership: MembershipAccess
 
 
 @final

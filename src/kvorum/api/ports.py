@@ -15,15 +15,15 @@ from kvorum.base import limits
 from kvorum.base.host_port import join_host_port
 from kvorum.base.urls import Url, format_cluster
 from kvorum.config.settings import Config
-from kvorum.member.security import Security
+from kvorum.net.calls import Interceptors
 from kvorum.net.connection_limit import ConnectionLimit
 from kvorum.net.grpc.methods import GrpcOptions
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.server import HttpServer, timed_server
 from kvorum.net.listener import Listener
 from kvorum.net.overflow import overflow_listener, probe_server
-from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.priority_calls import ALL_HTTP
+from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.runtime.memory import MemoryBudget, Pool
 from kvorum.telemetry.closed_connections import Refusals
 from kvorum.telemetry.logging import Logger
@@ -90,7 +90,6 @@ class Ports:
         self._peers: Listener | None = None
         self._http_clients: Listener | None = None
         self._scrapers: Listener | None = None
-        self._security: Security
         self.client_urls: list[Url] = []
         """The URLs for clients as bound, with the ports that the kernel chose."""
         self.http_urls: list[Url] = []
@@ -99,25 +98,26 @@ class Ports:
         """The URLs for other members, as bound."""
         self._metrics_urls: list[Url] = []
 
-    def bind(self, security: Security) -> None:
+    def bind(
+        self, client_tls: ServerTls | None, peer_tls: ServerTls | None, metrics_tls: ServerTls | None
+    ) -> None:
         """Bind every address, so that a start with an unusable address fails before it changes any file.
 
         Raises:
             ListenError: an address can't be bound.
         """
         config, log, memory = self._config, self._log, self.grpc.memory
-        self._security = security
-        self._peers = self._listener(self.peer_http, self._peer_grpc, security.peers, for_peers=True)
+        self._peers = self._listener(self.peer_http, self._peer_grpc, peer_tls, for_peers=True)
         if config.listen_client_http_urls:  # then the other client ports only serve gRPC
             self._clients = self._listener(
-                HttpServer(log, buffered=memory.http_requests), self.grpc, security.clients, only_grpc=True
+                HttpServer(log, buffered=memory.http_requests), self.grpc, client_tls, only_grpc=True
             )
             self._http_clients = self._listener(
-                self.http, GrpcServer(self.grpc.options, memory=memory), security.clients
+                self.http, GrpcServer(self.grpc.options, memory=memory), client_tls
             )
         else:
-            self._clients = self._listener(self.http, self.grpc, security.clients)
-        scrapers_tls = security.scrapers if any(url.secure for url in config.listen_metrics_urls) else None
+            self._clients = self._listener(self.http, self.grpc, client_tls)
+        scrapers_tls = metrics_tls if any(url.secure for url in config.listen_metrics_urls) else None
         self._scrapers = self._listener(self.metrics_http, GrpcServer(memory=memory), scrapers_tls)
         peers = [str(url) for url in config.listen_peer_urls]
         log.info("configuring peer listeners", {"listen-peer-urls": peers})
@@ -129,6 +129,12 @@ class Ports:
             self.http_urls = self._http_clients.bind(config.listen_client_http_urls)
             self.client_urls += self.http_urls
         self._metrics_urls = self._scrapers.bind(config.listen_metrics_urls)
+
+    def intercept(self, interceptors: Interceptors) -> None:
+        """Give the interceptors to all methods and routes, before the first client calls."""
+        self.grpc.methods.intercept(interceptors)
+        self.http.router.intercept(interceptors)
+        self.peer_http.router.intercept(interceptors)
 
     def report_to(self, problems: Problems) -> None:
         """Report a problem from the moment at which a connection finds no room until there is enough."""
@@ -181,7 +187,6 @@ class Ports:
     def serve_clients(self) -> None:
         """Start answering clients."""
         assert self._clients is not None, "bound before"
-        self._security.log_client_tls()
         for url in self.client_urls:
             traffic = (
                 "grpc+http" if self._http_clients is None else "http" if url in self.http_urls else "grpc"

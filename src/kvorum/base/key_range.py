@@ -1,4 +1,4 @@
-"""Ranges of keys with a common prefix."""
+"""Keys with a common prefix."""
 
 
 def prefix_end(prefix: bytes) -> bytes | None:
@@ -10,3 +10,8 @@ def prefix_end(prefix: bytes) -> bytes | None:
     if not stem:
         return None
     return stem[:-1] + bytes((stem[-1] + 1,))
+
+
+def queue_key(name: bytes, lease: int) -> bytes:
+    """Return the key of a lease in the queue of a lock or election: ``<name>/<lease in hexadecimal>``."""
+    return b"%s/%s" % (name, f"{lease:x}".encode())

@@ -294,6 +294,12 @@ class Config:
         return self.snap_path / layout.DATABASE_FILE
 
     @property
+    def has_maintenance(self) -> bool:
+        """Whether a flag asks for a task of automatic maintenance."""
+        for_space = self.auto_defrag or self.auto_compaction_near_quota
+        return for_space or self.auto_promote_learners or self.leader_priority > 0 or self.manages_membership
+
+    @property
     def manages_membership(self) -> bool:
         """Whether the member admits others, and joins anew after it was removed automatically."""
         return self.auto_join or self.auto_repair or self.auto_remove_after > 0

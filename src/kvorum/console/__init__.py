@@ -16,6 +16,6 @@ BROWSER_HEADER: Final = "x-forwarded-for"
 """The browser's address in a request that a member has relayed, and in the calls that it causes."""
 SCHEME_HEADER: Final = "X-Forwarded-Proto"
 CONSOLE_FIELD: Final = ("kvorum-console", "1")
-"""The header of all calls to members. They count these calls apart (``features/diagnostics/load_counter.py``)."""
+"""The header of all calls to members. They count these calls apart (``features/diagnostics``)."""
 HOST_HEADER: Final = "X-Forwarded-Host"
 """The browser's ``Host`` in a request that a member has relayed."""

@@ -56,7 +56,7 @@ from kvorum.telemetry.problems import Problems
 
 @final
 @dataclass(frozen=True, kw_only=True)
-class Host:
+class Surroundings:
     """All that differs between a real member and a simulated one."""
 
     timers: Timers
@@ -81,7 +81,9 @@ class Host:
     """Returns what the Ready loop calls. The simulator puts its checkers in front of the driver."""
 
 
-def assemble(config: Config, opened: OpenedFiles, options: NodeOptions, host: Host, log: Logger) -> Driver:
+def assemble(
+    config: Config, opened: OpenedFiles, options: NodeOptions, host: Surroundings, log: Logger
+) -> Driver:
     """Return the driver of a new node, which has not started yet."""
     parts = NodeBuilder(config, opened, options, host, log)
     node = parts.node(stop_after_removal=lambda: driver.stop_after_removal())
@@ -103,7 +105,7 @@ class NodeBuilder:
     """Creates the parts, each after those that it uses."""
 
     def __init__(
-        self, config: Config, opened: OpenedFiles, options: NodeOptions, host: Host, log: Logger
+        self, config: Config, opened: OpenedFiles, options: NodeOptions, host: Surroundings, log: Logger
     ) -> None:
         self._options, self._host, self._log = options, host, log
         self._raft, self._store, self._cluster = opened.raft, opened.store, opened.cluster

@@ -13,7 +13,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final, final
 
-from kvorum.features.rate_limits.limit_file import read_rules
 from kvorum.base import limits
 from kvorum.base.golang import quote
 from kvorum.base.urls import Url
@@ -21,9 +20,8 @@ from kvorum.cluster.discovery.registry_client import settings_of
 from kvorum.config.flag_table import REMOVED, SETTINGS
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config, ConfigError, ShadowedVariableError
-from kvorum.features.archive.feature import Archiving
+from kvorum.member.running import flag_checks
 from kvorum.member.security import Security, SecurityError
-from kvorum.features.audit.feature import check_audit_flags
 from kvorum.member.tokens import Tokens
 from kvorum.net.sockets import ListenError
 from kvorum.net.tls.files import read_certificates, unusable_certificates
@@ -66,12 +64,7 @@ def run(load: Callable[[Logger], Config]) -> int:
     ]
     if config.is_given("auth-token"):
         checks.append(partial(Tokens, config.auth_token, log))
-    if config.archive_url:
-        checks.append(partial(Archiving, config))
-    if config.audit_log:
-        checks.append(partial(check_audit_flags, config))
-    if config.rate_limits:
-        checks.append(partial(read_rules, config.rate_limits))
+    checks += flag_checks(config)
     errors: list[Exception] = []
     for check in checks:
         try:

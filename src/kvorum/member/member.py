@@ -10,18 +10,19 @@ from contextlib import closing
 from functools import partial
 from typing import Final, final
 
+from kvorum.api.ports import Ports
 from kvorum.base import limits
 from kvorum.base.procedures import rescue_last_copy
 from kvorum.config.settings import Config
-from kvorum.api.ports import Ports
-from kvorum.member.replaced_directory import DirectoryWatch, wait_until_back
-from kvorum.member.running import RunningMember
-from kvorum.runtime.services import Services
+from kvorum.member.integrity.replaced_directory import DirectoryWatch, wait_until_back
+from kvorum.member.running import EarlyFeatures, RunningMember
+from kvorum.member.running_node import RunningNode
 from kvorum.member.start.bootstrap import BootstrapError, OpenedFiles
 from kvorum.member.start.opening import Opening
 from kvorum.member.start.starting_member import StartingMember
 from kvorum.runtime.helpers.process import limit_jobs
 from kvorum.runtime.memory import MemoryBudget, default_budget
+from kvorum.runtime.services import Services
 from kvorum.runtime.system.memory_limit import memory_limit
 from kvorum.server.passwords import PasswordHasher, checked_cost
 from kvorum.storage.damage import DamageError
@@ -76,9 +77,10 @@ class Member:
             Exception: any other reason; ``process/lifecycle.py`` reports it.
         """
         turns = limit_jobs(self._ports.grpc.memory.total)
+        early = EarlyFeatures(self.config, self.log, self._services)
         starting = StartingMember(self.config, self.log, self._services, self._ports)
         self.config = starting.config
-        opening = self._opening = Opening(starting, self.fail, self._stop_as_removed)
+        opening = self._opening = Opening(starting, early.archive, self.fail, self._stop_as_removed)
         self._services.add("questions to other members", stop=opening.close)
         parts = self._parts = await opening.open()
         self._services.add("files", stop=parts.close)
@@ -86,12 +88,13 @@ class Member:
         try:
             try:
                 directory = self._guard_directory(parts)
-                self.running = RunningMember(opening, parts, directory, self._passwords, self.failed)
+                core = RunningNode(opening, parts, directory, self.failed)
             except BaseException:
                 parts.store.backend.forbid_commits()  # the parts may have loaded half of their state
                 raise
-            turns.waiting = self.running.node.background_jobs.precedence.waiting
-            watch = DirectoryWatch(directory, self.config, self.running.deleted_files)
+            self.running = RunningMember(core, early, self._passwords)
+            turns.waiting = core.node.background_jobs.precedence.waiting
+            watch = DirectoryWatch(directory, self.config, core.deleted_files)
             self._services.add("checks of the directory", stop=watch.stop)
             await self.running.start(lambda: self._ports.shutdown_clients(self._grace_seconds))
         except (DamageError, DirectoryReplacedError) as error:

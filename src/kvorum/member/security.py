@@ -5,6 +5,8 @@ The order of checks, the texts and the exit codes are etcd's: ``server/embed/etc
 """
 
 from collections.abc import Sequence
+from functools import partial
+from operator import attrgetter
 from pathlib import Path
 from typing import Final, final
 
@@ -16,9 +18,10 @@ from kvorum.net.tls.dial import ClientTls
 from kvorum.net.tls.files import readable_by_others, unusable_certificates
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsError, TlsInfo
-from kvorum.net.tls.names import check_cipher_suites
 from kvorum.net.tls.insecure_settings import refuse_open_doors, refuse_unused_certificate
+from kvorum.net.tls.names import check_cipher_suites
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problems import Problems
 lazy from kvorum.net.tls.selfsigned import self_signed
 
 
@@ -64,6 +67,15 @@ class Security:
             refuse_unused_certificate(self.client_info, config.client_ports, config.listen_metrics_urls)
         except TlsError as error:
             raise SecurityError("refusing to start without protection", error) from None
+
+    def report_to(self, problems: Problems) -> None:
+        """Report the files that cannot be reloaded. ``ExpiryMonitor`` tries that periodically."""
+        ports = [tls for tls in (self.clients, self.peers) if tls is not None]
+        outgoing = [] if self.peers is None else [self.to_peers.source()]
+        for context in (*(tls.context for tls in ports), *outgoing):
+            problems.poll("tls-files", partial(getattr, context, "failure"))
+        for tls in ports:
+            problems.poll("revocation-list", partial(attrgetter("latest.problem"), tls.revoked))
 
     def log_client_tls(self) -> None:
         """Log the TLS settings of the client ports."""

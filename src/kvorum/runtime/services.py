@@ -1,9 +1,10 @@
 """The list of a member's services, which start in order and stop in reverse order."""
 
 from collections import deque
-from collections.abc import Awaitable, Callable
-from typing import Final, final
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Final, final
 
+from kvorum.runtime.tasks import Tasks
 from kvorum.telemetry.logging import Logger
 
 type Step = Callable[[], Awaitable[object] | None]
@@ -24,6 +25,15 @@ class Services:
             self._starts.append(start)
         if stop is not None:
             self._stops.append((name, stop))
+
+    def add_task(self, name: str, work: Callable[[], Coroutine[Any, Any, object]]) -> None:
+        """Append a service that is a task, which runs until the stop cancels it."""
+        tasks = Tasks(self._log)
+
+        def start() -> None:
+            tasks.spawn(work())
+
+        self.add(name, start=start, stop=tasks.stop)
 
     async def start(self) -> None:
         """Start the services in order. After an error, the caller must still call ``stop``."""

@@ -6,6 +6,10 @@ from kvorum.server.integrity import Cause, Integrity
 from kvorum.telemetry.problems import Problems
 
 
+class CorruptionError(Exception):
+    """This member's keys differ from those of the other members. The text is etcd's."""
+
+
 @final
 class Damage:
     """Reads, backups and the scrubber report damage here, and ``--auto-repair`` acts on it."""

@@ -23,8 +23,9 @@ from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.peer.snapshots import with_snapshot
 from kvorum.cluster.reconfigure import PeerConnections
 from kvorum.config.settings import Config
+from kvorum.features.maintenance.feature import AutomaticMaintenance
 from kvorum.member.peer_callbacks import PeerCallbacks
-from kvorum.member.peer_connections import ClusterServices, MemberTransport
+from kvorum.member.peer_connections import MemberTransport
 from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.tls.dial import ClientTls
@@ -32,6 +33,7 @@ from kvorum.raft.codec import decode_message, encode_message
 from kvorum.raft.types import MSG_SNAP, Message
 from kvorum.server.driver import Driver
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
+from kvorum.server.v2.upkeep import TreeUpkeep
 from kvorum.sim.platform.handshakes import SimulatedTls
 from kvorum.sim.platform.process import Process
 from kvorum.state.lease.types import minimum_ttl
@@ -56,7 +58,7 @@ class MemberPeers(Protocol):
     def attach(self, driver: Driver) -> None:
         """Connect the node to its transport, before its first message."""
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start to connect."""
 
     async def stop(self) -> None:
@@ -90,7 +92,7 @@ class StreamPeers:
         self._config: Final = config
         self._raft: Final = parts.raft
         self._log: Final = log
-        self._transport: Final = MemberTransport(
+        self.transport: Final = MemberTransport(
             config,
             cast("ClientTls", tls),
             parts,
@@ -99,10 +101,11 @@ class StreamPeers:
             wall_clock=wall_clock,
             connect=connect_to_member,
         )
-        self.services: ClusterServices
-        self.client: Final = self._transport.connections.client
-        self.peering = self._transport.callbacks
-        self.notices = self._transport.notices
+        self.maintenance: AutomaticMaintenance
+        self._v2_tree: TreeUpkeep
+        self.client: Final = self.transport.connections.client
+        self.peering = self.transport.callbacks
+        self.notices = self.transport.notices
         self.http: Final = http
         """Serves the connections of the other members."""
         self.leader_transfer: LeaderTransfer
@@ -110,21 +113,28 @@ class StreamPeers:
     @property
     def connections(self) -> PeerConnections:
         """The product's transport."""
-        return self._transport.connections
+        return self.transport.connections
 
     def attach(self, driver: Driver) -> None:
         """Connect the node to the transport."""
-        self.services = ClusterServices(self._config, self._transport, self._raft, driver, self._log)
-        self.leader_transfer = self.services.leader_transfer
+        config, peers = self._config, self.transport.connections
+        self.transport.attach(driver)
+        self.leader_transfer = self.transport.leader_transfer
+        self.maintenance = AutomaticMaintenance(config, driver.node, self._raft, peers, self._log)
+        self._v2_tree = TreeUpkeep(driver, peers, self.peering.source, config.member_path, self._log)
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Serve the other members, and connect to them."""
-        self.services.begin(self.http)
+        self.maintenance.serve_note(self.http)
+        self.maintenance.start()
+        self.transport.start(self.http)
+        self._v2_tree.start(self.http)
 
     async def stop(self) -> None:
         """Close all connections."""
-        self.services.stop()
-        await self._transport.stop()
+        self.maintenance.stop()
+        self._v2_tree.stop()
+        await self.transport.stop()
         await self.http.shutdown(0)
 
 
@@ -183,7 +193,7 @@ class MessagePeers:
             timeout_seconds=float(config.request_timeout.seconds),
         )
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Do nothing: all members are always connected."""
 
     async def stop(self) -> None:

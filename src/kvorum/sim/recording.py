@@ -17,9 +17,9 @@ from typing import Final, final
 from kvorum.console.calls import Answer
 from kvorum.console.limits import SIMULATOR_SECONDS
 from kvorum.console.pages.raft_events import id_text, message_fields, state_fields
+from kvorum.features.console.raft_views import election_key, log_key, message_view, state_view
 from kvorum.raft.log import RaftLog
 from kvorum.raft.types import Message
-from kvorum.features.console.raft_views import election_key, log_key, message_view, state_view
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.profile import Profile

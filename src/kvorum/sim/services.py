@@ -13,7 +13,8 @@ from kvorum.base import limits
 from kvorum.base.pieces import Piece, joined
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.errors import INTERNAL, EtcdError
-from kvorum.member.serving.v3_api import V3Api
+from kvorum.features.locks import feature as locks
+from kvorum.member.serving.v3_api import install_administration, install_data, v3_api
 from kvorum.net.calls import Interceptors
 from kvorum.net.grpc.call_counters import BIDI_STREAM, UNARY, RpcCounters
 from kvorum.net.grpc.connection import (
@@ -145,9 +146,10 @@ class SimulatedApi:
         gate = Gate(node.auth, node.position, node.cluster, node.lessor, node.timers, log)
         self._methods: Final = MethodTable(RpcCounters())
         self._methods.intercept(Interceptors(Meter(), [RequestChecks(node.position, node.cluster, gate)]))
-        api = V3Api(node, gate, self, log)
-        api.install_data(limits.MAX_TXN_OPS)
-        api.install_administration(cast("PasswordHasher", PlainPasswords()))
+        api = v3_api(node, gate)
+        install_data(self, node, api, limits.MAX_TXN_OPS)
+        locks.serve(self, node, api, limits.MAX_TXN_OPS)
+        install_administration(self, node, api, cast("PasswordHasher", PlainPasswords()), log)
         self._streams: Final = api.streams
 
     def unary(self, path: str, handler: UnaryHandler) -> None:

@@ -42,6 +42,7 @@ class Problems:
         self._by_kind: Final[dict[str, Problem | None]] = {}
         self._logged: Final[dict[str, tuple[str, float]]] = {}
         """The last cause and advice of each current problem that the log has, and when it was written."""
+        self._polled: Final[dict[str, list[Callable[[], str]]]] = {}
 
     def report(
         self, kind: str, cause: object, variant: Kind | None = None, *, line: str = "", **fields: object
@@ -76,6 +77,20 @@ class Problems:
             self.report(kind, cause)
         else:
             self.clear(kind)
+
+    def poll(self, kind: str, cause: Callable[[], str]) -> None:
+        """Add a source for a part that cannot report, because it is older than the node or has a thread.
+
+        ``cause`` returns an empty text while the part works. A kind may have several sources.
+        """
+        self._polled.setdefault(kind, []).append(cause)
+
+    def update_polled(self) -> None:
+        """Report or clear each kind that has sources."""
+        for kind, sources in self._polled.items():
+            causes = [cause for source in sources if (cause := source())]
+            if causes or kind not in self._by_kind or self._by_kind[kind] is not None:
+                self.update(kind, "; ".join(dict.fromkeys(causes)))
 
     def current(self) -> list[Problem]:
         """Return the problems that have not ended."""

@@ -5,9 +5,9 @@ import logging
 
 import pytest
 
-from kvorum.features.gateway.direct import DirectConnection
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base.steps import finish
+from kvorum.features.gateway.direct import DirectConnection
 from kvorum.net.grpc.methods import GrpcOptions
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.grpc.unary_call import UnaryCall

@@ -11,8 +11,8 @@ from urllib.parse import urlencode
 
 import pytest
 
-from kvorum.features.v2.discovery import DISCOVERY_SERVICE_KEYS_PER_TOKEN, RateLimiter
 from kvorum.base import limits
+from kvorum.features.v2.discovery import DISCOVERY_SERVICE_KEYS_PER_TOKEN, RateLimiter
 from kvorum.features.v2.feature import DISCOVERY_SERVICE_BURST
 from tests.cluster.discovery.conftest import Members
 from tests.support import process

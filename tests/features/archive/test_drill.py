@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from kvorum.errors import ERR_TOO_MANY_LEARNERS
 from kvorum.features.archive import names
 from kvorum.features.archive.catalogue import read_timelines
-from kvorum.errors import ERR_TOO_MANY_LEARNERS
 from kvorum.proto.wire import varint
 from tests.features.archive.support import archiving, wait_hashed
 from tests.support import process

@@ -11,9 +11,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvorum.features.archive.catalogue import read_timelines
 from kvorum.base.utc import time_text
 from kvorum.client import Client as UserClient
+from kvorum.features.archive.catalogue import read_timelines
 from tests.features.archive.support import archiving, contents, restore_member, restored_hash, wait_archived
 from tests.support import peers, process
 from tests.support.client import Client

@@ -3,9 +3,9 @@
 import time
 from contextlib import closing
 
-from kvorum.server.checks.state_hash import hash_state, hash_tables
 from kvorum.base.steps import finish
 from kvorum.proto.auth_pb2 import User
+from kvorum.server.checks.state_hash import hash_state, hash_tables
 from kvorum.state.lease import codec
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.store import V2Store

@@ -7,11 +7,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from kvorum.cluster.membership import Cluster as Members
 from kvorum.features.archive.catalogue import ArchivedTimeline, Target, read_timelines
 from kvorum.features.archive.files import TimelineFiles
 from kvorum.features.archive.names import FullSnapshot, Position, mark_of
 from kvorum.features.archive.stores import open_store
-from kvorum.cluster.membership import Cluster as Members
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.state.apply.alarms import Alarms
 from kvorum.state.auth.store import AuthStore

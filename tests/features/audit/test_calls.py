@@ -13,8 +13,8 @@ import grpc
 import pytest
 
 from kvorum.api import gate
-from kvorum.features.audit import routes, subjects
 from kvorum.client import Client
+from kvorum.features.audit import routes, subjects
 from kvorum.proto import rpc_pb2 as pb
 from tests.state.auth.route_rules import GRPC, PEERS, ROUTE_RULES
 from tests.state.auth.test_gate import LEASE, REQUESTS

@@ -11,10 +11,10 @@ from contextlib import closing, suppress
 
 import pytest
 
+from kvorum.base import limits
 from kvorum.features.audit import lines
 from kvorum.features.audit.file import AuditFile
 from kvorum.features.audit.search import AuditSearch
-from kvorum.base import limits
 from kvorum.proto.audit_pb2 import AuditSearchRequest
 from kvorum.telemetry.log_outputs import RotatingFileOutput, RotationConfig
 from kvorum.telemetry.logging import Logger

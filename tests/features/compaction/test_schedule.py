@@ -9,8 +9,8 @@ import pytest
 
 from kvorum import errors
 from kvorum.base.duration import HOUR, MINUTE, Duration
-from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.features.compaction.schedule import AutoCompaction, ByRevision, Periodic
+from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger

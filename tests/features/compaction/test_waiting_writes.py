@@ -4,8 +4,8 @@ import pytest
 
 from kvorum import errors
 from kvorum.base import limits
-from kvorum.proto import rpc_pb2 as pb
 from kvorum.features.compaction.waiting import WaitingWrites
+from kvorum.proto import rpc_pb2 as pb
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client, op_put
 from tests.support.inside import running_inside

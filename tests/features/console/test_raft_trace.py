@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from kvorum.errors import EtcdError
+from kvorum.features.console.raft_trace import MAX_RARE_EVENTS, MAX_STREAMS, RaftTracer
 from kvorum.proto.inspect_pb2 import RaftState, TraceRaftResponse
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.raft.types import MSG_VOTE, Message
-from kvorum.features.console.raft_trace import MAX_RARE_EVENTS, MAX_STREAMS, RaftTracer
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.parts import silent_log

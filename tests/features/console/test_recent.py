@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from kvorum.proto.inspect_pb2 import Sample, SamplesResponse
 from kvorum.features.console.recent import SAMPLES, RecentPast
+from kvorum.proto.inspect_pb2 import Sample, SamplesResponse
 
 
 class Recording:

@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from kvorum.server.clocks.revision_times import COMPACTED_ROWS, RevisionTimes, TimeRow, TimesFile
 from kvorum.features.diagnostics import steps
+from kvorum.server.clocks.revision_times import COMPACTED_ROWS, RevisionTimes, TimeRow, TimesFile
 from kvorum.server.observe.timeline import Timeline
 from tests.support.client import Client
 from tests.support.inside import running_inside

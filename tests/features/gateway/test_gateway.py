@@ -11,8 +11,8 @@ from typing import Any, Final
 
 import pytest
 
-from kvorum.features.gateway.loopback import GATEWAY_IDLE_LOOPBACKS
 from kvorum.base import limits
+from kvorum.features.gateway.loopback import GATEWAY_IDLE_LOOPBACKS
 from tests.state.auth.users import http_call
 from tests.support.client import Client, op_put
 from tests.support.counting.turns import MB, watched_turns

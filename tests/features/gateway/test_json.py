@@ -12,10 +12,10 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from kvorum.base import limits
 from kvorum.features.gateway import to_json
 from kvorum.features.gateway.from_json import JsonError, ObjectSplitter, first_value, parse
 from kvorum.features.gateway.handlers import ROUTES
-from kvorum.base import limits
 from kvorum.proto import rpc_pb2
 from kvorum.proto.pool import POOL
 

@@ -9,9 +9,9 @@ import pytest
 from google.protobuf import json_format
 from google.protobuf.message_factory import GetMessageClass
 
+from kvorum.base.steps import finish
 from kvorum.features.gateway import to_json
 from kvorum.features.gateway.handlers import ROUTES
-from kvorum.base.steps import finish
 from kvorum.proto.pool import POOL
 from tests.features.gateway.test_gateway import ask, b64
 from tests.support.process import Member, kvorum

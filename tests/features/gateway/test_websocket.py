@@ -14,8 +14,8 @@ from websockets.frames import CloseCode
 from websockets.sync.client import ClientConnection
 from websockets.typing import Subprotocol
 
-from kvorum.features.gateway.loopback import GATEWAY_STREAM_BYTES
 from kvorum.base import limits
+from kvorum.features.gateway.loopback import GATEWAY_STREAM_BYTES
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime import scheduler
 from tests.features.gateway.test_gateway import ask, b64, comparable

@@ -7,10 +7,10 @@ from unittest import mock
 import pytest
 
 from kvorum.api.gate import Gate
+from kvorum.base import limits
+from kvorum.features.locks.feature import local_client
 from kvorum.features.locks.local_client import CreatedKey, LocalClient
 from kvorum.features.locks.queues import Queues
-from kvorum.base import limits
-from kvorum.member.serving.v3_api import local_client
 from tests.support.client import Client, op_put
 from tests.support.inside import Inside, running_inside
 from tests.support.logs import silent_log

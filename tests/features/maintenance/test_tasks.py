@@ -7,12 +7,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from kvorum.features.maintenance.runner import AutomaticMaintenance
 
 from kvorum.base import limits
 from kvorum.cluster import conf_changes
 from kvorum.proto.rpc_pb2 import AlarmRequest, CompactionRequest, DeleteRangeRequest, PutRequest
 from kvorum.server.maintenance import notes
-from kvorum.features.maintenance.runner import AutomaticMaintenance
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.state import request_numbers
@@ -27,7 +27,7 @@ QUOTA = 1_000_000
 
 
 def maintenance(member: SimulatedMember) -> AutomaticMaintenance:
-    return member.require().peers.services.maintenance
+    return member.require().peers.maintenance
 
 
 async def until(holds: Callable[[], object], seconds: float) -> None:

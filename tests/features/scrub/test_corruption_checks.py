@@ -7,14 +7,14 @@ from collections.abc import Sequence
 import pytest
 
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.proto.rpc_pb2 import CompactionRequest, PutRequest
-from kvorum.server.maintenance.background_jobs import Hashes
 from kvorum.features.scrub.corruption import (
     WHOLE_CLUSTER,
     CorruptionChecks,
     find_corrupt,
     without_wrong_hashes,
 )
+from kvorum.proto.rpc_pb2 import CompactionRequest, PutRequest
+from kvorum.server.maintenance.background_jobs import Hashes
 from kvorum.server.maintenance.peer_hashes import NoHash, PeerHash, PeerHashes
 from kvorum.state import request_numbers
 from tests.support.clients.peer_port import Answer, UnexpectedRequests

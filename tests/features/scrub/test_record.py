@@ -5,8 +5,8 @@ from contextlib import suppress
 
 import pytest
 
-from kvorum.server.checks.state_hash import USERS
 from kvorum.features.scrub import record
+from kvorum.server.checks.state_hash import USERS
 from kvorum.storage.wal.disk import OsDisk
 
 DISK = OsDisk(synced=False)

@@ -9,11 +9,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.features.v2.key_request import expiration_of, parse_key_request, store_path
 from kvorum.base import limits
+from kvorum.features.v2.key_request import expiration_of, parse_key_request
 from kvorum.net.http1 import forms
 from kvorum.net.http1.types import HttpRequest
 from kvorum.storage.v2.errors import V2Error
+from kvorum.storage.v2.paths import store_path
 from kvorum.storage.v2.request import V2Request
 
 NOW = 1_700_000_000_000_000_000

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from kvorum.api.http.v3_users import basic_auth
 from kvorum.api.v2_auth.credentials import V2Passwords
+from kvorum.api.v2_auth.errors import MessageError
 from kvorum.api.v2_auth.go_json import error_text, first_value
-from kvorum.features.v2.responses import MessageError
 from kvorum.api.v2_auth.users import ROOT_ROLE, Permissions, Role, User, with_roles_json
 from kvorum.server.passwords import PasswordHasher
 

@@ -71,7 +71,9 @@ def decision(own, *peers, callers=(), earlier=(), silent="", state=None, age=100
     usual = DataState.RUNNING if own.is_running else DataState.CHECKING
     after, actions = planner.decide(DataState.UNREAD if "force" in observed else state or usual, seen)
     told = [
-        f"{action.why.cause} {action.why.advice}" if isinstance(action, Wait | StopAsRemoved) else repr(action)
+        f"{action.why.cause} {action.why.advice}"
+        if isinstance(action, Wait | StopAsRemoved)
+        else repr(action)
         for action in actions
     ]
     return " ".join([after.name, *(type(action).__name__ for action in actions)]), " ".join(told)

@@ -76,7 +76,8 @@ EXAMPLES = [
     example("an election gets time to end", "UNREAD", UNREAD, runs("a"), runs("b"), force=Force.ASKED, age=0),
     example("a forgotten flag is not repeated", "CHECKING ReadFiles", UNREAD, force=Force.REPEATED),
     example("a flag that may be forgotten is refused", "ENDED Exit", UNREAD, force=Force.UNCERTAIN),
-    example("a removal by an operator is final", "ENDED StopAsRemoved", runs("c"), *WITHOUT_C, told_removed=0),
+    example("a removal by an operator is final", "ENDED StopAsRemoved",
+            runs("c"), *WITHOUT_C, told_removed=0),
 
     # Rule 3: a removed member stops, and a log never leaves its history.
     example("a quorum stops beside a forced member", "ENDED StopAsRemoved",
@@ -88,7 +89,8 @@ EXAMPLES = [
     example("a later member of that history names the forced one", "ENDED StopAsRemoved", starts("a"),
             replace(forced("c", peer_urls=(url("b"),), members=listing("cd", d="b")), name="d", member_id=4),
             says="c was started"),
-    example("a majority does not start there", "ENDED StopAsRemoved", starts("a"), starts("b"), forced("c"), age=0),
+    example("a majority does not start there", "ENDED StopAsRemoved",
+            starts("a"), starts("b"), forced("c"), age=0),
     *(example(f"{files} files do not follow the survivor", "ENDED StopAsRemoved",
               starts("a", files), forced("c"), silent="b")
       for files in ("intact", "copy", "outdated", "damaged")),

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.member.integrity.self_repair.admission_planner import JoinRefusedError, LeaderView, next_change
 from kvorum.member.integrity.status import JoinRequest
-from kvorum.member.self_repair.admission_planner import JoinRefusedError, LeaderView, next_change
 from tests.member.integrity import situations
 from tests.member.integrity.situations import IDS, empty, example, founder, listing, runs, starts, url
 

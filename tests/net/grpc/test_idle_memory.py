@@ -11,8 +11,8 @@ import pytest
 from google.protobuf.descriptor import Descriptor
 from h2.settings import SettingCodes
 
-from kvorum.features.gateway import to_json
 from kvorum.base.limits import STREAM_MEMORY_SHARE
+from kvorum.features.gateway import to_json
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import grpc_reflection_v1_pb2 as reflection

@@ -16,14 +16,14 @@ from functools import partial
 from typing import Any, Final
 
 from kvorum.cluster.peer.gate import PeerGate
+from kvorum.features.scrub import record
 from kvorum.member.integrity import advice, comparison, evidence, exchange, monitor, plan_start, planner
 from kvorum.member.integrity.records import MemberRecords
+from kvorum.member.integrity.self_repair import admission_planner
 from kvorum.member.integrity.shell import IntegrityChecks
 from kvorum.member.integrity.states import DataState, ReadFiles, become
 from kvorum.member.migrate import force_new_cluster
 from kvorum.member.peer_callbacks import PeerCallbacks
-from kvorum.features.scrub import record
-from kvorum.member.self_repair import admission_planner
 from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import Function, do_nothing
 from kvorum.storage import own_directory

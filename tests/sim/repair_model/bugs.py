@@ -19,6 +19,7 @@ from kvorum.member.integrity import (
     planner,
 )
 from kvorum.member.integrity.planner import decide
+from kvorum.member.integrity.self_repair import admission_planner
 from kvorum.member.integrity.states import (
     DataState,
     Decision,
@@ -31,7 +32,6 @@ from kvorum.member.integrity.states import (
     become,
 )
 from kvorum.member.integrity.status import FileState, PeerStatus
-from kvorum.member.self_repair import admission_planner
 from tests.sim.repair_model import events, observing
 from tests.sim.repair_model.bounds import SearchBound
 

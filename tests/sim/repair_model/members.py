@@ -11,10 +11,14 @@ from kvorum.cluster.conf_changes import Change
 from kvorum.cluster.request_ids import self_chosen_id
 from kvorum.member.integrity import planner, states
 from kvorum.member.integrity.history import FIRST_TERM
+from kvorum.member.integrity.self_repair import admission_planner
+from kvorum.member.integrity.self_repair.admission_planner import (
+    JoinRefusedError,
+    LeaderView,
+    UnverifiedError,
+)
 from kvorum.member.integrity.states import Action, DataState, Decision
 from kvorum.member.integrity.status import FileState, JoinRequest, PeerStatus
-from kvorum.member.self_repair import admission_planner
-from kvorum.member.self_repair.admission_planner import JoinRefusedError, LeaderView, UnverifiedError
 from tests.sim.repair_model import consensus, judge, logs, observing
 from tests.sim.repair_model.bounds import SearchBound
 from tests.sim.repair_model.logs import URLS, ModelLog

@@ -15,6 +15,8 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, final
 
+from kvorum.base.time_search import crossings
+from kvorum.errors import EtcdError
 from kvorum.features.archive import names
 from kvorum.features.archive.archiver import ArchiveOptions, Archiver
 from kvorum.features.archive.batches import batches_in
@@ -24,8 +26,6 @@ from kvorum.features.archive.files import TimelineFiles
 from kvorum.features.archive.planner import Schedule, Work
 from kvorum.features.archive.restore import moments, replay
 from kvorum.features.archive.surroundings import Surroundings
-from kvorum.base.time_search import crossings
-from kvorum.errors import EtcdError
 from kvorum.server.clocks.wall_clock import ClockReading, WallClock
 from kvorum.sim.parts import silent_log
 from kvorum.sim.platform.machine import START_OF_TIME

@@ -158,7 +158,7 @@ class StormMember(SimulatedMember):
         if self.self_repair is not None:
             self.self_repair.begin(running)
         if isinstance(running.peers, StreamPeers):
-            learners = running.peers.services.maintenance.learners
+            learners = running.peers.maintenance.learners
             learners.on_request = lambda member_id: cluster.oracle.promotions.update([member_id])
         if cluster.is_closing:
             self.end_maintenance()
@@ -175,7 +175,7 @@ class StormMember(SimulatedMember):
         running = self.require()
         if self._cluster.profile.care and isinstance(running.peers, StreamPeers):
             with running.process.inside():
-                running.peers.services.maintenance.stop()
+                running.peers.maintenance.stop()
 
     def _streams_ready(self) -> None:
         running = self.require()

@@ -1,4 +1,4 @@
-"""The real self-repair (``member/self_repair/``) and the real scrubber in one run of a simulated member.
+"""The real self-repair and the real scrubber in one run of a simulated member.
 
 This module does what ``member/start/opening.py`` and ``member/running.py`` do in a real one. A member with
 the flags has a process before it has a node, because it may wait for a long time before it opens its files.
@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, Final, cast, final
 from unittest.mock import patch
 
 from kvorum.config.settings import Config
-from kvorum.member.integrity import shell
-from kvorum.member.integrity.shell import ChecksHost, IntegrityChecks
 from kvorum.features.scrub.scrubber import Scrubber
-from kvorum.member.self_repair import admission, set_aside
+from kvorum.member.integrity import shell
+from kvorum.member.integrity.self_repair import admission, set_aside
+from kvorum.member.integrity.self_repair.admission import AdmissionNeeds
+from kvorum.member.integrity.shell import ChecksHost, IntegrityChecks
 from kvorum.member.start.bootstrap import (
     Bootstrap,
     BootstrapError,
@@ -182,7 +183,8 @@ class SimulatedRepair:
         self._scrubber = Scrubber(
             self._config,
             running.node,
-            parts,
+            parts.raft,
+            parts.wal,
             peers.client,
             peers.peering.source,
             peers.leader_transfer.before_stop,
@@ -196,7 +198,9 @@ class SimulatedRepair:
         """Begin beside a node that has started."""
         assert isinstance(running.peers, StreamPeers), "self-repair needs connections"
         assert self._scrubber is not None, "attached before"
-        self.shell.begin(self.http, running.driver, running.peers.services, self._scrubber.verify_files)
+        tasks = running.peers.maintenance
+        needs = AdmissionNeeds(tasks.removal, tasks.learners.promote, self._scrubber.verify_files)
+        self.shell.start(self.http, running.driver, running.peers.transport, needs)
 
     def published(self) -> None:
         """Finish the start of a member that has caught up. Raises CatchUpCheckError."""

@@ -13,8 +13,8 @@ import bcrypt
 import pytest
 
 from kvorum import errors
-from kvorum.features.locks.local_client import LocalClient
 from kvorum.base import limits
+from kvorum.features.locks.local_client import LocalClient
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, Role
 from kvorum.proto.v3lock_pb2 import LockRequest

@@ -6,8 +6,8 @@ import pytest
 
 from kvorum import errors
 from kvorum.api.gate import KEYS, Gate
-from kvorum.features.gateway.direct import DirectConnection
 from kvorum.api.v3.kv_requests import RANGE, KvRequests
+from kvorum.features.gateway.direct import DirectConnection
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
 from kvorum.proto.rpc_pb2 import RangeRequest

@@ -16,8 +16,8 @@ from google.protobuf.message import Message
 from websockets.exceptions import ConnectionClosed
 
 from kvorum import errors
-from kvorum.features.gateway.handlers import ROUTES
 from kvorum.cluster.peer.snapshots import DIRECT_PATH
+from kvorum.features.gateway.handlers import ROUTES
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
 from tests.state.auth.test_gate import LEASE, REQUESTS

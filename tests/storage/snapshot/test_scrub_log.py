@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.features.scrub.log_files import LogFiles, check_log
 from kvorum.raft.types import ENTRY_NORMAL, ConfState, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.runtime.system.uncached_reads import find_bad_block
-from kvorum.features.scrub.log_files import LogFiles, check_log
 from kvorum.storage.snapshot.snap_file import Snapshotter
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import OsDisk

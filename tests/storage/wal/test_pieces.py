@@ -6,8 +6,8 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from kvorum.raft.types import ENTRY_CONF_CHANGE, Entry, HardState
 from kvorum.features.scrub.log_files import LogFiles, check_log
+from kvorum.raft.types import ENTRY_CONF_CHANGE, Entry, HardState
 from kvorum.storage.wal.content import BLOCK_BYTES, SegmentContent
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.entries import changes_among, count_dropped

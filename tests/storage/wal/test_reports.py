@@ -9,8 +9,8 @@ from itertools import count
 
 import pytest
 
-from kvorum.raft.types import ConfState, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.features.scrub.log_files import LogFiles, check_log
+from kvorum.raft.types import ConfState, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.storage.snapshot.snap_file import Snapshotter, snap_name
 from kvorum.storage.wal.errors import SnapshotNotFoundError, TornTailError, WalError, WalExistsError
 from kvorum.storage.wal.expected import SEAL_BYTES

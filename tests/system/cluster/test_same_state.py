@@ -42,11 +42,11 @@ from contextlib import closing
 
 import pytest
 
-from kvorum.server.checks.state_hash import hash_state
 from kvorum.base.steps import finish
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.raft.codec import decode_conf_state
 from kvorum.server.checks.replay import Replica
+from kvorum.server.checks.state_hash import hash_state
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.tables import Records
 from tests.features.archive.support import archiving, restore_member, wait_archived

@@ -4,9 +4,9 @@ import sys
 
 import pytest
 
+from kvorum.cluster.request_ids import is_self_chosen
 from kvorum.features.archive.precautions import timelines_in
 from kvorum.features.archive.stores import open_store
-from kvorum.cluster.request_ids import is_self_chosen
 from tests.support import process
 from tests.support.clients.load import Load
 from tests.support.cluster import Cluster

@@ -19,9 +19,9 @@ from kvorum import client as library
 from kvorum.state.apply.revision_skip import BUMP
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from kvorum.storage.snapshot.v2_buckets import read_v2
-from tests.features.archive.support import wait_archived
 from tests.diagnosis.advice import at, wait_finding
 from tests.diagnosis.conftest import doctor as doctor
+from tests.features.archive.support import wait_archived
 from tests.support import process
 from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl

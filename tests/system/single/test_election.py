@@ -11,8 +11,8 @@ import grpc
 import pytest
 
 from kvorum.api import gate
-from kvorum.features.locks.local_client import put
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
+from kvorum.features.locks.local_client import put
 from kvorum.proto.rpc_pb2 import MemberAddRequest, MemberAddResponse
 from kvorum.proto.v3election_pb2 import CampaignRequest, LeaderKey, ProclaimRequest, ResignRequest
 from tests.state.auth.users import Users

@@ -15,9 +15,9 @@ import grpc
 import pytest
 
 from kvorum import errors
+from kvorum.base import limits
 from kvorum.features.locks.local_client import LocalClient, put
 from kvorum.features.locks.queues import QueueEntry, Queues
-from kvorum.base import limits
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.frames import CANCEL
 from kvorum.proto import rpc_pb2 as pb

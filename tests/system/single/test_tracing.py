@@ -16,8 +16,8 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from opentelemetry.sdk.trace import TracerProvider
 
-from kvorum.features.tracing.traces import TRACE_TEXT_CHARACTERS, open_traces
 from kvorum.client import Client
+from kvorum.features.tracing.traces import TRACE_TEXT_CHARACTERS, open_traces
 from kvorum.proto import rpc_pb2 as pb
 from tests.conftest import StartMember
 from tests.support import process

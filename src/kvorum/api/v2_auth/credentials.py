@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol, final
 
 from kvorum.api.gate import COMMON_NAME
 from kvorum.api.http.v3_users import V3Users, basic_auth
-from kvorum.features.v2.responses import NOT_AUTHORISED, MessageError
+from kvorum.api.v2_auth.errors import NOT_AUTHORISED, MessageError
 from kvorum.api.v2_auth.users import GUEST, ROOT, ROOT_ROLE, Role, User, auth_error
 from kvorum.base import limits
 from kvorum.cluster.reconfigure import Confirm

@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final, final
 
+from kvorum.api.v2_auth.errors import MessageError
 from kvorum.api.v2_auth.go_json import field_of, strings_of, text_of
-from kvorum.features.v2.responses import MessageError
 from kvorum.base.go_json import json_string
 
 ROOT: Final = "root"

@@ -81,7 +81,7 @@ class AuthService:
     blocking_calls: BlockingCalls
     log: Logger
 
-    def register(self, server: Methods) -> None:
+    def install(self, server: Methods) -> None:
         """Register the service's methods."""
         for name, (number, kind) in _FORWARDED.items():
             server.unary(_SERVICE + name, self._forward(number, kind))

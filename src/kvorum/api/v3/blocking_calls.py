@@ -1,17 +1,16 @@
 """Unary calls that may wait for a long time. Most have their own task; the memory budget limits them.
 
 A call that waits for a lock owns a key in the lock's queue. If the client cancels the call, the key should be
-deleted before the client's next request. So ``QueueEntry.leave`` runs at once on cancellation, not when the
+deleted before the client's next request. So ``Waiter.leave`` runs at once on cancellation, not when the
 task is scheduled.
 """
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, final
+from typing import Any, Final, Protocol, final
 
 from kvorum import errors
-from kvorum.features.locks.queues import QueueEntry
 from kvorum.base import limits
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import CallConnection
@@ -24,6 +23,16 @@ from kvorum.runtime.tasks import drop_cancellation, lanes, paced
 
 type _End = Callable[[EtcdError], None]
 """Ends a call with an error."""
+
+
+class Waiter(Protocol):
+    """A call's place in the queue of a lock or an election."""
+
+    def answer(self) -> None:
+        """Note that the client has its response."""
+
+    def leave(self) -> None:
+        """Give up the place."""
 
 
 @final
@@ -95,7 +104,7 @@ class BlockingCalls:
         self,
         call: UnaryCall,
         answer: Coroutine[Any, Any, bytes],
-        entry: QueueEntry | None = None,
+        entry: Waiter | None = None,
         result_of: Callable[[asyncio.Task[bytes]], bytes | None] | None = None,
         name_bytes: int = 0,
     ) -> None:

@@ -60,7 +60,7 @@ class ClusterService:
     check_change: CheckChange | None
     """Checks permission beyond the gate's rules. It is None without the v2 API."""
 
-    def register(self, server: Methods) -> None:
+    def install(self, server: Methods) -> None:
         """Register the service's methods."""
         server.unary("/etcdserverpb.Cluster/MemberList", self.member_list)
         changes: tuple[tuple[str, type[Message], Change], ...] = (

@@ -37,7 +37,7 @@ class KeepAliveService:
         self.leases: Final = leases
         self.streams: Final = streams
 
-    def register(self, server: Methods) -> None:
+    def install(self, server: Methods) -> None:
         """Register the method."""
         server.stream("/etcdserverpb.Lease/LeaseKeepAlive", self.keep_alive)
 

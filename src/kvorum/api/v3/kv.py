@@ -75,7 +75,7 @@ class KvService:
         timed_out = TimedOutProposals(writes.proposer.position, reader.linearizable)
         self._kept_values: Final = ValueKeepingPuts(timed_out, writes.quota, waiting_calls, max_request_bytes)
 
-    def register(self, server: Methods) -> None:
+    def install(self, server: Methods) -> None:
         """Register the service's methods."""
         server.unary(kv_requests.RANGE, self.range)
         server.unary(kv_requests.PUT, self.put)

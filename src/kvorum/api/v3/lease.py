@@ -53,7 +53,7 @@ class LeaseService:
     leases: Leases
     blocking_calls: BlockingCalls
 
-    def register(self, server: Methods) -> None:
+    def install(self, server: Methods) -> None:
         """Register the service's methods."""
         server.unary("/etcdserverpb.Lease/LeaseGrant", self.grant)
         server.unary("/etcdserverpb.Lease/LeaseRevoke", self.revoke)

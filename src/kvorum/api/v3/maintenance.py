@@ -89,7 +89,7 @@ class StatusService:
     cluster: Cluster
     position: MemberPosition
 
-    def register(self, server: Methods) -> None:
+    def install(self, server: Methods) -> None:
         """Register the service's methods."""
         server.unary("/etcdserverpb.Maintenance/Alarm", self.alarm)
         server.unary("/etcdserverpb.Maintenance/Status", self.status)
@@ -154,7 +154,7 @@ class MaintenanceService:
     snapshots: SnapshotSource | None
     _downloads: list[_Download] = field(default_factory=list)
 
-    def register(self, server: Methods) -> None:
+    def install(self, server: Methods) -> None:
         """Register the service's methods."""
         server.unary("/etcdserverpb.Maintenance/Defragment", self.defragment)
         server.unary("/etcdserverpb.Maintenance/Hash", self.hash)

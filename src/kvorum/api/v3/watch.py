@@ -115,7 +115,7 @@ class WatchService:
         streams.before_stop = self._report_progress
         gate.when_narrowed(self._end_forbidden)
 
-    def register(self, server: Methods) -> None:
+    def install(self, server: Methods) -> None:
         """Register the service's method."""
         server.stream("/etcdserverpb.Watch/Watch", self.watch)
 

@@ -1,7 +1,7 @@
 """Judges whether a member has recently refused, dropped or timed out a notable share of its clients' work.
 
-Kvorum reports the outcomes of each recent second (``features/diagnostics/outcomes.py``). etcd has only totals since its
-start, so two readings of them show just what has failed during the check.
+Kvorum reports the outcomes of each recent second (``features/diagnostics/outcomes.py``). etcd has only totals
+since its start, so two readings of them show just what has failed during the check.
 """
 
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""The findings about members whose files were deleted while they run (``member/deleted_files.py``)."""
+"""The findings about members whose files were deleted while they run."""
 
 from collections.abc import Iterator
 from typing import Final

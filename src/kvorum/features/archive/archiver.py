@@ -13,6 +13,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, final
 
+from kvorum.base import limits
+from kvorum.errors import EtcdError
 from kvorum.features.archive import hashes, listings, names, snapshots
 from kvorum.features.archive.backlog import Backlog
 from kvorum.features.archive.batches import AppliedBatch
@@ -43,8 +45,6 @@ from kvorum.features.archive.reports import FailureReports
 from kvorum.features.archive.restore.refused_learners import without_refused_learners
 from kvorum.features.archive.stores import ArchiveStore
 from kvorum.features.archive.surroundings import Surroundings, replace_text
-from kvorum.base import limits
-from kvorum.errors import EtcdError
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import Entry
 from kvorum.runtime.timers import until_next_period

@@ -5,13 +5,13 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Final, NamedTuple, final
 
+from kvorum.base.utc import time_text
 from kvorum.features.archive import names
 from kvorum.features.archive.encryption import Identities
 from kvorum.features.archive.errors import ArchiveError
 from kvorum.features.archive.files import TimelineFiles
 from kvorum.features.archive.names import ChangesFile, FullSnapshot, Position
 from kvorum.features.archive.stores import RetryingStore, open_store
-from kvorum.base.utc import time_text
 
 
 class Target(NamedTuple):

@@ -1,10 +1,14 @@
-"""Creates a member's archiver from the flags ``--archive-*``."""
+"""The entry point of the archive, from the flags ``--archive-*``."""
 
 import asyncio
 from contextlib import suppress
 from functools import partial
 from typing import Final, final
 
+from kvorum.base.presence import exists
+from kvorum.base.procedures import restore_backup
+from kvorum.config.flags import FlagError
+from kvorum.config.settings import Config
 from kvorum.features.archive.archiver import ArchiveOptions, Archiver
 from kvorum.features.archive.encryption import Recipients
 from kvorum.features.archive.errors import ArchiveError
@@ -14,16 +18,9 @@ from kvorum.features.archive.precautions import Precautions, timelines_in
 from kvorum.features.archive.recipient_check import RecipientCheck
 from kvorum.features.archive.stores import open_store
 from kvorum.features.archive.surroundings import Surroundings, beside_loop
-from kvorum.base.presence import exists
-from kvorum.base.procedures import restore_backup
-from kvorum.config.flags import FlagError
-from kvorum.config.settings import Config
-from kvorum.raft.rawnode import RawNode
-from kvorum.server.clocks.revision_clock import RevisionClock
-from kvorum.server.node import Node
-from kvorum.server.snapshots.transfer import SnapshotSource
+from kvorum.features.host import Host
+from kvorum.proto.checkup_pb2 import VitalsResponse
 from kvorum.storage.layout import ARCHIVE_EMPTY_START_FILE, ARCHIVE_TIMELINE_FILE
-from kvorum.telemetry.logging import Logger
 
 _LEAST_LAG_SECONDS: Final = 0.1
 _LISTING_SECONDS: Final = 5.0
@@ -33,7 +30,7 @@ _FILE_TIME_ERROR_MS: Final = 20
 
 
 @final
-class Archiving:
+class Archive:
     """The checked flags. Create it before the member opens its log. Raises FlagError."""
 
     def __init__(self, config: Config) -> None:
@@ -61,6 +58,7 @@ class Archiving:
             )
         has_data = self._log_written_ms or exists(config.database_path)  # a copied backup has no log yet
         self._starts_empty = not has_data and config.initial_cluster_state == "new"
+        self.archiver: Archiver
 
     def has_joined(self) -> None:
         """Note that the member has a new log, which it gets from a running cluster."""
@@ -87,11 +85,9 @@ class Archiving:
             f" data is lost, restore it from the archive. {restore_backup()}"
         )
 
-    def archiver(
-        self, node: Node, raft: RawNode, source: SnapshotSource, clock: RevisionClock, log: Logger
-    ) -> Archiver:
-        """Return the archiver of a node that has not started yet."""
-        config = self._config
+    def install(self, host: Host) -> None:
+        """Add the archiver. At a stop, it uploads the last changes while the member still has its peers."""
+        config, node, clock = self._config, host.node, host.revision_clock
         schedule = Schedule(
             config.archive_max_lag.seconds,
             config.archive_snapshot_interval.seconds,
@@ -100,18 +96,25 @@ class Archiving:
         marker = config.member_path / ARCHIVE_EMPTY_START_FILE
         if self._starts_empty:
             marker.touch()
-        return Archiver(
+        self.archiver = Archiver(
             self._store,
             ArchiveOptions(
                 schedule, config.member_path / ARCHIVE_TIMELINE_FILE, self._log_written_ms, self._recipients
             ),
-            log,
+            host.log,
             node=node,
-            raft=raft,
-            source=source,
+            raft=host.raft,
+            source=host.snapshots,
             clock=clock.wall,
             confirmed=lambda: clock.confirmed,
             surroundings=Surroundings(),
             precautions=Precautions(self._store, (config.member_path, config.wal_path), marker),
             recipient_check=RecipientCheck(self._store, self._recipients, node.position.member_id),
         )
+        self.archiver.bind(host.metrics)
+        host.services.add("archive", start=self.archiver.start_before_clients, stop=self.archiver.stop)
+
+    def add_facts(self, checkup: VitalsResponse) -> None:
+        checkup.archive_lag_seconds = self.archiver.lag_seconds
+        checkup.archive_max_lag_seconds = self._config.archive_max_lag.seconds
+        checkup.encrypts_archive = bool(self._config.archive_recipient)

@@ -9,12 +9,12 @@ import json
 from functools import partial
 from typing import Final, NamedTuple, final
 
+from kvorum.errors import ERR_STOPPED, EtcdError
 from kvorum.features.archive.backlog import Backlog
 from kvorum.features.archive.errors import ArchiveError, DamagedError
 from kvorum.features.archive.files import TimelineFiles
 from kvorum.features.archive.names import HashFile, Position
 from kvorum.server.checks.state_hash import V2_KEYS, StateHash, hash_state
-from kvorum.errors import ERR_STOPPED, EtcdError
 from kvorum.server.node import Node
 from kvorum.storage.mvcc.backend import SnapshotExpiredError
 from kvorum.storage.mvcc.errors import BackendError

@@ -24,9 +24,9 @@ from enum import Enum, StrEnum
 from math import inf
 from typing import Final, NamedTuple, final
 
+from kvorum.base import limits
 from kvorum.features.archive.names import NO_DIGEST, ChangesFile, ClockStep, FullSnapshot, Mark
 from kvorum.features.archive.retention import Retention
-from kvorum.base import limits
 from kvorum.runtime.backoff import backoff
 
 # These times are multiples of ``--archive-max-lag``.

@@ -7,12 +7,12 @@ from contextlib import suppress
 from functools import partial
 from typing import IO, Final, NamedTuple
 
+from kvorum.base import limits
 from kvorum.features.archive import names
 from kvorum.features.archive.errors import ArchiveError, DamagedError, StoreUnavailableError
 from kvorum.features.archive.files import TimelineFiles
 from kvorum.features.archive.names import FullSnapshot
 from kvorum.features.archive.surroundings import RunInThread
-from kvorum.base import limits
 from kvorum.raft.codec import decode_conf_state, encode_conf_state
 from kvorum.server.snapshots.transfer import ExportedSnapshot
 from kvorum.storage.snapshot.schema import SnapshotPosition

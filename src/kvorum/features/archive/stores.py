@@ -19,12 +19,12 @@ from pathlib import Path
 from typing import Final, Protocol, final
 from urllib.parse import unquote
 
-from kvorum.features.archive import s3_settings
-from kvorum.features.archive.errors import ArchiveError, StoreUnavailableError, is_panic
-from kvorum.features.archive.s3_causes import S3Cause, cause_of
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
 from kvorum.base.presence import is_dir
+from kvorum.features.archive import s3_settings
+from kvorum.features.archive.errors import ArchiveError, StoreUnavailableError, is_panic
+from kvorum.features.archive.s3_causes import S3Cause, cause_of
 from kvorum.runtime.backoff import backoff
 from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.file_sync import sync_file, sync_path

@@ -1,6 +1,6 @@
 """The audit log (``--audit-log``): a JSON line for each change, login, refusal and administrative call.
 
-The member that a client has called writes the line. Without the flag, its interceptor is not in the list.
+The member that a client has called writes the line.
 
     calls.py       the interceptor, and the lines of gRPC calls, also of the JSON gateway and the console
     subjects.py    what a gRPC request is about; it never returns values, passwords or tokens

@@ -10,15 +10,15 @@ from itertools import islice
 from typing import ClassVar, Final, final
 
 from kvorum import errors
-from kvorum.features.audit import lines, subjects
-from kvorum.features.audit.file import AuditFile
-from kvorum.features.audit.routes import ROUTES, AuditedRoute
 from kvorum.api.caller import Callers
 from kvorum.api.v3.interceptors.call_contents import number_after_header, revision_of
 from kvorum.api.v3.kv_requests import PATHS, KvRequests
 from kvorum.api.v3.service import parse
 from kvorum.base import limits
 from kvorum.errors import CODE_NAMES, ERR_REQUEST_TOO_MANY_REQUESTS, OK, RESOURCE_EXHAUSTED, EtcdError
+from kvorum.features.audit import lines, subjects
+from kvorum.features.audit.file import AuditFile
+from kvorum.features.audit.routes import ROUTES, AuditedRoute
 from kvorum.net.calls import Caller, CallRecord, Interceptor
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import rpc_pb2 as pb

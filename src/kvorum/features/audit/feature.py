@@ -1,12 +1,18 @@
-"""Opens a member's audit log from the flags ``--audit-log*``."""
+"""The entry point of the audit log, from the flags ``--audit-log*``."""
 
 import asyncio
 import os
+from typing import Final, final
 
-from kvorum.features.audit.file import AuditFile
 from kvorum.base.limits import AUDIT_WAIT_SECONDS
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config
+from kvorum.features.audit.calls import AuditLog
+from kvorum.features.audit.file import AuditFile
+from kvorum.features.audit.service import AuditService
+from kvorum.features.host import Host
+from kvorum.proto.checkup_pb2 import VitalsResponse
+from kvorum.runtime.services import Services
 from kvorum.telemetry.log_outputs import STREAMS, RotatingFileOutput, RotationConfig
 from kvorum.telemetry.logging import Logger
 
@@ -25,20 +31,36 @@ def check_audit_flags(config: Config) -> RotationConfig:
     return rotation
 
 
-def open_audit_log(config: Config, log: Logger) -> AuditFile | None:
-    """Return the audit log, or None without the flag. Raises FlagError."""
-    path = config.audit_log
-    if not path:
-        return None
-    rotation = check_audit_flags(config)
-    try:
-        output = RotatingFileOutput(os.path.realpath(path), rotation)
-    except OSError as error:
-        raise FlagError(f"--audit-log: cannot open {path}: {error.strerror}") from None
-    return AuditFile(output, asyncio.get_running_loop(), log)
+@final
+class Audit:
+    """Opens the file. Create it before the ports, so that it closes after the last call. Raises FlagError."""
 
+    def __init__(self, config: Config, log: Logger, services: Services) -> None:
+        path, rotation = config.audit_log, check_audit_flags(config)
+        try:
+            output = RotatingFileOutput(os.path.realpath(path), rotation)
+        except OSError as error:
+            raise FlagError(f"--audit-log: cannot open {path}: {error.strerror}") from None
+        self._file: Final = AuditFile(output, asyncio.get_running_loop(), log)
+        services.add("audit log", stop=self._close)
 
-async def close_audit_log(audit: AuditFile) -> None:
-    """Write the last lines, and wait until the disk has them."""
-    audit.close()
-    await asyncio.to_thread(audit.wait_closed, AUDIT_WAIT_SECONDS)
+    def install(self, host: Host) -> AuditLog:
+        """Return the interceptor."""
+        file, node = self._file, host.node
+        interceptor = AuditLog(file, host.calls.callers, host.calls.requests, node.lessor)
+        node.leases.observe_expiry = interceptor.expiry
+        AuditService(file, host.only_v2_has_users).install(host.ports.grpc)
+        host.metrics.bind("kvorum_audit_lost_lines_total", lambda: file.lost_total)
+        node.problems.poll("audit-log", lambda: file.failure)
+        node.problems.poll("log-rotation", lambda: file.output.cleanup_failure)
+        return interceptor
+
+    def add_facts(self, checkup: VitalsResponse) -> None:
+        if self._file.lost_total:
+            checkup.lost_audit_lines = self._file.lost_total
+            checkup.audit_loss_age_seconds = self._file.seconds_since_loss
+
+    async def _close(self) -> None:
+        """Write the last lines, and wait until the disk has them."""
+        self._file.close()
+        await asyncio.to_thread(self._file.wait_closed, AUDIT_WAIT_SECONDS)

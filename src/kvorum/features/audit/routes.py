@@ -3,16 +3,16 @@
 from http import HTTPStatus
 from typing import ClassVar, Final, final
 
-from kvorum.features.audit import lines
-from kvorum.features.audit.file import AuditFile
 from kvorum.api.caller import Callers
 from kvorum.api.http.v3_users import basic_auth
-from kvorum.features.v2.key_request import STORE_PREFIX, store_path
 from kvorum.errors import EtcdError
+from kvorum.features.audit import lines
+from kvorum.features.audit.file import AuditFile
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.http1.types import HttpRequest
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.event import V2Event
+from kvorum.storage.v2.paths import STORE_PREFIX, store_path
 
 _KEYS: Final = "v2/keys"
 _DISCOVERY: Final = "discovery"

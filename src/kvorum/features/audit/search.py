@@ -11,12 +11,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, final
 
-from kvorum.features.audit.lines import DELETE, PLAIN
-from kvorum.features.audit.routes import V2_LINE
 from kvorum.base import limits
 from kvorum.base.key_range import prefix_end
 from kvorum.base.time_search import EARLIEST_MS
 from kvorum.base.utc import time_text
+from kvorum.features.audit.lines import DELETE, PLAIN
+from kvorum.features.audit.routes import V2_LINE
 from kvorum.proto.audit_pb2 import AuditSearchRequest, AuditSearchResponse
 from kvorum.telemetry.log_outputs import blocks_from_end
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
+from kvorum.base.key_range import queue_key
 from kvorum.features.audit.lines import (
     DELETE,
     PUT,
@@ -16,7 +17,6 @@ from kvorum.features.audit.lines import (
     one_key,
     text_field,
 )
-from kvorum.features.locks.queues import queue_key
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
 from kvorum.proto import v3lock_pb2 as lock

@@ -13,14 +13,14 @@ from typing import Final, final
 from kvorum import errors
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
+from kvorum.features.compaction.history import HistorySizes
+from kvorum.features.compaction.prefixes import largest_prefix
+from kvorum.features.compaction.waiting import WaitingWrites
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import Tasks, checkpoint
 from kvorum.runtime.timers import pause, until_next_period
-from kvorum.features.compaction.history import HistorySizes
-from kvorum.features.compaction.prefixes import largest_prefix
-from kvorum.features.compaction.waiting import WaitingWrites
 from kvorum.server.node import Node
 from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NOSPACE

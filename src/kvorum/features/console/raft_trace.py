@@ -11,12 +11,12 @@ from collections.abc import Sequence
 from typing import Final, Protocol, final
 
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, EtcdError
+from kvorum.features.console.raft_views import election_key, log_key, message_view, state_view
 from kvorum.proto.inspect_pb2 import TraceRaftResponse
 from kvorum.raft import types
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import Message
 from kvorum.runtime.timers import Timers
-from kvorum.features.console.raft_views import election_key, log_key, message_view, state_view
 from kvorum.server.ready import ReadyLoop
 from kvorum.telemetry.logging import Logger
 

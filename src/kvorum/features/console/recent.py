@@ -6,11 +6,14 @@ They use the uptime, so a step of the wall clock does not change their order.
 
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, final
 
-from kvorum.proto.inspect_pb2 import Sample, SamplesResponse
+from kvorum.net.grpc.call_counters import RpcCounters
+from kvorum.proto.inspect_pb2 import DurationCounts, Sample, SamplesResponse
 from kvorum.runtime.timers import Timers, until_next_period
+from kvorum.server.node import Node
+from kvorum.telemetry.metrics import Histogram
 
 SAMPLE_MS: Final = 5000
 """Time between two samples. A chart of an hour has about one pixel for each."""
@@ -68,3 +71,30 @@ class RecentPast:
             sample = self._sample()
             sample.uptime_ms = now_ms
             self._samples.append((now_ms, SamplesResponse(samples=[sample]).SerializeToString()))
+
+
+def take_sample(node: Node, fsyncs: Histogram, calls: RpcCounters) -> Sample:
+    """Return the metrics that the console draws."""
+    durations = node.times.requests.by_labels.items()
+
+    def started(*methods: str) -> int:
+        return sum(calls.methods[f"/etcdserverpb.KV/{method}"].started for method in methods)
+
+    def latency(*types: str) -> DurationCounts:
+        return _added([counted for (_, kind), counted in durations if kind in types])
+
+    return Sample(
+        reads=started("Range", "RangeStream"),
+        writes=started("Put", "DeleteRange", "Txn"),
+        read_latency=latency("Range"),
+        write_latency=latency("Put", "DeleteRange", "Txn", "ReadonlyTxn"),
+        fsync=_added([fsyncs]),
+        size=node.store.backend.size,
+        size_in_use=node.store.backend.size_in_use,
+        watchers=node.watch_hub.watchers,
+    )
+
+
+def _added(histograms: Sequence[Histogram]) -> DurationCounts:
+    buckets = zip(*(one.counts for one in histograms), strict=True)
+    return DurationCounts(counts=list(map(sum, buckets)), total_seconds=sum(one.total for one in histograms))

@@ -14,6 +14,7 @@ from contextlib import AsyncExitStack, closing
 from tempfile import TemporaryDirectory
 from typing import Final, final
 
+from kvorum.api.ports import Ports
 from kvorum.base.host_port import join_host_port
 from kvorum.base.limits import HTTP1_REQUEST_SECONDS
 from kvorum.base.urls import Url, is_loopback
@@ -27,12 +28,11 @@ from kvorum.console import (
     TICKET_HEADER,
     limits,
 )
-from kvorum.api.ports import Ports
-from kvorum.member.security import Security
 from kvorum.net.http1.client import HttpClient, Response
 from kvorum.net.http1.router import NOT_FOUND
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.sockets import ListeningSocket
+from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsInfo
 from kvorum.runtime.helpers import process
 from kvorum.telemetry.logging import Logger
@@ -66,9 +66,13 @@ class MemberConsole:
     port of ``--listen-client-http-urls`` has no other way to the keys, so it may lack all protection.
     """
 
-    def __init__(self, config: Config, ports: Ports, security: Security, log: Logger) -> None:
+    def __init__(
+        self, config: Config, ports: Ports, tls: ServerTls | None, tls_info: TlsInfo, log: Logger
+    ) -> None:
         self._ports: Final = ports
-        self._security: Final = security
+        self._log: Final = log
+        self._tls: Final = tls
+        self._tls_info: Final = tls_info
         self._is_everywhere: Final = config.is_given("console")
         self._urls: Final = [
             url
@@ -76,7 +80,7 @@ class MemberConsole:
             if not url.is_unix
             and (self._is_everywhere or (config.enable_grpc_gateway and is_loopback(url.host)))
         ]
-        self._process: Final = _ConsoleProcess(_arguments(config, security.client_info), ports, log)
+        self._process: Final = _ConsoleProcess(_arguments(config, tls_info), ports, log)
         self._has_http_ports: Final = bool(config.listen_client_http_urls)
         self._client: Final = HttpClient(keep_alive=False)
         self._open_requests = 0
@@ -91,7 +95,7 @@ class MemberConsole:
     def command(self) -> str:
         """The command for a console with a client certificate, or "" if no port requires one."""
         urls = [url for url in self._ports.client_urls if url.secure and not url.is_unix]
-        return _command(_origin(urls[0])) if urls and self._security.client_info.asks_for_certificates else ""
+        return _command(_origin(urls[0])) if urls and self._tls_info.asks_for_certificates else ""
 
     def install(self) -> None:
         """Register the routes."""
@@ -100,8 +104,14 @@ class MemberConsole:
         http.route("*", ROOT.rstrip("/"), lambda request: self._redirect(request) or NOT_FOUND)
         self._ports.access.home_page = self._redirect
         self._ports.connection_limit.add(lambda: self._open_requests)
-        if self._security.clients is not None and self.command:
-            self._security.clients.advice = self._advice
+        if self._tls is not None and self.command:
+            self._tls.advice = self._advice
+
+    def announce(self) -> None:
+        if self.address:
+            self._log.info("serving the console", address=self.address)
+        if self.command:
+            self._log.info("the console needs a client certificate", command=self.command)
 
     async def stop(self) -> None:
         """End the process. Call this when the client ports are closed."""

@@ -1,7 +1,11 @@
-"""The load of clients, and its limits: ``kvorumctl top`` and ``--rate-limits``.
+"""What a member tells ``kvorumctl doctor``, ``top``, ``slow``, ``du`` and ``history``. It is always on.
 
-``net/metering.py`` chooses requests, ``interceptor.py`` counts them in a ``table.py`` and asks
-``budgets.py``. ``service.py`` reports the tables. Each member counts and limits only its own clients.
+| command | modules |
+|---|---|
+| ``doctor`` | ``checkup.py`` reports the facts, with the counts of ``outcomes.py`` and ``failed_work.py`` |
+| ``top`` | ``load_counter.py`` counts calls in a ``load_table.py``, which ``load_service.py`` reports |
+| ``slow`` | ``slow_calls.py`` keeps the calls, and ``steps.py`` explains their time |
+| ``du``, ``history`` | ``services.py`` and ``sizes.py`` |
 
-``outcomes.py`` counts the work that the member fails, and ``failed_work.py`` reports it to the doctor.
+``kvorum/diagnosis`` is the clients' side.
 """

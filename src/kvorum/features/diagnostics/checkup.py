@@ -2,33 +2,30 @@
 
 import secrets
 import time
-from collections.abc import Sequence
-from typing import Final, final
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final, Protocol, final
 
 from kvorum import __version__
-from kvorum.features.audit.file import AuditFile
-from kvorum.api.gate import OWN_SERVICES, Gate
-from kvorum.features.diagnostics.failed_work import FailedWorkReporter
-from kvorum.features.diagnostics.outcomes import client_text
+from kvorum.api.gate import OWN_SERVICES
+from kvorum.api.problem_messages import encodable, problem_messages
 from kvorum.api.v3.service import Methods
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.base.urls import Url, is_loopback
-from kvorum.cluster.peer.transport import PeerTransport
-from kvorum.config.settings import Config
-from kvorum.member.integrity.report import RepairReporter, encodable, problem_messages
+from kvorum.features.diagnostics.failed_work import FailedWorkReporter
+from kvorum.features.diagnostics.outcomes import client_text
+from kvorum.features.host import Host
 from kvorum.net.calls import Caller
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.tls.expiry.monitor import ExpiryMonitor
 from kvorum.net.tls.info import TlsInfo
 from kvorum.proto import checkup_pb2 as pb
 from kvorum.runtime.system.build import COMMIT
-from kvorum.server.node import Node
 from kvorum.server.observe.slow_syncs import SlowSyncs, causes_of
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.v2.tables import EVENT_TABLE, NODE_TABLE
 from kvorum.storage.wal.writer import WalWriter
 from kvorum.telemetry.work_kinds import REFUSAL_KINDS
-lazy from kvorum.features.archive.archiver import Archiver
 
 _LEASES: Final = "leases"
 _OTHER_TABLES: Final = {
@@ -39,52 +36,53 @@ _OTHER_TABLES: Final = {
 """For each kind of data besides keys: the tables with its records, and further tables that it needs."""
 
 
+class Integrity(Protocol):
+    """The checks of whether the member trusts its data."""
+
+    async def status(self, *, is_root: bool) -> pb.RepairStatus: ...
+    def peers_with_other_token(self) -> Iterable[int]: ...
+
+
+@final
+@dataclass(frozen=True, kw_only=True)
+class Sources:
+    """The parts of a member that only a checkup asks."""
+
+    expiry: ExpiryMonitor
+    integrity: Integrity
+    writer: WalWriter
+    syncs: SlowSyncs
+    features: Sequence[Callable[[pb.VitalsResponse], None]]
+    """Each adds the facts of another feature to a response."""
+
+
 @final
 class CheckupService:
     """The handler. Each user gets the numbers. Only root gets files, names and addresses."""
 
-    def __init__(
-        self,
-        config: Config,
-        node: Node,
-        gate: Gate,
-        expiry: ExpiryMonitor,
-        *,
-        repair: RepairReporter,
-        work: FailedWorkReporter,
-        writer: WalWriter,
-        syncs: SlowSyncs,
-        archiver: Archiver | None,
-        audit: AuditFile | None,
-        peers: PeerTransport,
-    ) -> None:
-        self._config: Final = config
-        self._node: Final = node
-        self._gate: Final = gate
-        self._expiry: Final = expiry
-        self._repair: Final = repair
+    def __init__(self, host: Host, sources: Sources, work: FailedWorkReporter) -> None:
+        self._config: Final = host.config
+        self._node: Final = host.node
+        self._gate: Final = host.v3.gate
+        self._peers: Final = host.peers
+        self._sources: Final = sources
         self._work: Final = work
-        self._writer: Final = writer
-        self._syncs: Final = syncs
-        self._archiver: Final = archiver
-        self._audit: Final = audit
-        self._peers: Final = peers
-        self._started: Final = node.timers.time()
+        self._started: Final = host.node.timers.time()
         self._instance: Final = secrets.randbits(64) or 1
 
-    def register(self, methods: Methods) -> None:
+    def install(self, methods: Methods) -> None:
         """Register the handler."""
         methods.stream(OWN_SERVICES + "Checkup/Vitals", self._vitals, "server_stream")
 
     async def _vitals(self, call: StreamCall) -> None:
         await call.read()  # the request has no fields
-        await self._expiry.reload()
+        await self._sources.expiry.reload()
         response, config, users = self._numbers(), self._config, self._gate.users
         if not users.enabled or users.refuses_admin(self._gate.user_of(call)) is None:
             response.is_root = True
             response.auth_revision = self._node.auth.store.revision
             response.v2_ignores_auth = self._gate.v2_login is not None and self._gate.v2_refusal is None
-            for expiry in self._expiry.certificates(time.time()):
+            for expiry in self._sources.expiry.certificates(time.time()):
                 response.certificates.add(
                     use=expiry.used_by(expiry.use).use,
                     file=encodable(expiry.file),
@@ -97,7 +95,7 @@ class CheckupService:
                 response.open_client_urls.extend(_open(config.client_ports, config.client_tls))
         now = self._node.timers.time()
         response.problems.extend(problem_messages(self._node.problems, now, is_root=response.is_root))
-        response.repair.CopyFrom(await self._repair.status(is_root=response.is_root))
+        response.repair.CopyFrom(await self._sources.integrity.status(is_root=response.is_root))
         self._add_other_data(response)
         self._add_settings(response)
         self._add_refusals(response)
@@ -105,7 +103,7 @@ class CheckupService:
         await call.write(response.SerializeToString())
 
     def _numbers(self) -> pb.VitalsResponse:
-        node, config, slow = self._node, self._config, self._syncs.recent()
+        node, config, slow = self._node, self._config, self._sources.syncs.recent()
         now = node.timers.time()
         of_cpu, of_disk = causes_of(slow, node.ready.timeline.stalls)
         compacted = node.background_jobs.compaction_times.last_ended or self._started
@@ -121,7 +119,7 @@ class CheckupService:
             slow_sync_seconds=sum(sync.seconds for sync in slow),
             slow_sync_cpu_seconds=of_cpu,
             slow_sync_disk_seconds=of_disk,
-            stalled_seconds=self._writer.stalled_seconds(),
+            stalled_seconds=self._sources.writer.stalled_seconds(),
             elections=sum(now - at <= RECENT_ELECTION_SECONDS for at in node.position.elections),
         )
         response.is_auth_enabled = self._gate.users.enabled
@@ -130,13 +128,8 @@ class CheckupService:
             response.peers.add(id=peer.id, is_connected=self._peers.active_since(peer.id) is not None)
         for link in self._peers.broken_links():
             response.broken_links.add(source=link.source, target=link.target, stalls=link.stalls)
-        if self._audit is not None and self._audit.lost_total:
-            response.lost_audit_lines = self._audit.lost_total
-            response.audit_loss_age_seconds = self._audit.seconds_since_loss
-        if self._archiver is not None:
-            response.archive_lag_seconds = self._archiver.lag_seconds
-            response.archive_max_lag_seconds = config.archive_max_lag.seconds
-            response.encrypts_archive = bool(config.archive_recipient)
+        for add_facts in self._sources.features:
+            add_facts(response)
         return response
 
     def _add_settings(self, response: pb.VitalsResponse) -> None:
@@ -148,7 +141,7 @@ class CheckupService:
         response.election_timeout_ms = config.election_timeout_ms
         if response.is_auth_enabled:
             response.auth_token_type = config.auth_token.partition(",")[0] or "none"
-        response.peers_with_other_token.extend(self._repair.peers_with_other_token())
+        response.peers_with_other_token.extend(self._sources.integrity.peers_with_other_token())
 
     def _add_refusals(self, response: pb.VitalsResponse) -> None:
         refusals = self._gate.refusals

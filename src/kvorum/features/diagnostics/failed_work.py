@@ -8,9 +8,9 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import Final, final
 
-from kvorum.features.diagnostics.outcomes import LIMIT, WorkFailure, WorkOutcomes, client_text, waiting_since
 from kvorum.base.limits import MAX_CONCURRENT_STREAMS
 from kvorum.errors import DATA_LOSS, ERR_REQUEST_TOO_MANY_REQUESTS
+from kvorum.features.diagnostics.outcomes import LIMIT, WorkFailure, WorkOutcomes, client_text, waiting_since
 from kvorum.net.connection_limit import ConnectionLimit
 from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.server import GrpcServer

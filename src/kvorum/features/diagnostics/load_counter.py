@@ -3,40 +3,41 @@
 from collections import deque
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import Final, final
+from typing import Final, Protocol, final
 
 from kvorum.api.caller import Callers
-from kvorum.features.rate_limits.budgets import Budget, Budgets
-from kvorum.features.diagnostics.prefixes import prefix_of, prefix_of_request, shared_by
-from kvorum.features.diagnostics.load_table import Counts, LoadTable, RowKey
-from kvorum.features.v2.key_request import PREFIX as V2_KEYS
-from kvorum.features.v2.key_request import parse_key_request
-from kvorum.features.v2.responses import too_many_requests
+from kvorum.api.v2_auth.errors import too_many_requests
 from kvorum.api.v3.interceptors.call_contents import first_keys
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base.limits import LOAD_SECONDS
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, RESOURCE_EXHAUSTED, EtcdError
+from kvorum.features.diagnostics.load_table import Counts, LoadTable, RowKey
+from kvorum.features.diagnostics.prefixes import prefix_of, prefix_of_request, shared_by
 from kvorum.net.calls import Caller, CallRecord, Interceptor
 from kvorum.net.grpc.connection import GrpcCall
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.metering import LARGE_BYTES
-from kvorum.net.priority_calls import HEALTH_READ, VITAL_METHODS
 from kvorum.state.apply.operations import KvOp
-from kvorum.storage.v2.errors import V2Error
+from kvorum.storage.v2.paths import PREFIX as V2_KEYS
 
-WATCH: Final = "/etcdserverpb.Watch/Watch"
 V2: Final = "/v2/"
 
-_PROBES: Final = {"/etcdserverpb.KV/Range": HEALTH_READ, "/etcdserverpb.Maintenance/Alarm": b""}
-"""The requests of ``endpoint health``."""
-_EVENT_STREAMS: Final = frozenset({WATCH, "/v3electionpb.Election/Observe"})
-"""Other clients cause their answers, so these take nothing from a budget."""
 _CONSOLE_FIELD: Final = ("kvorum-console", "1")
 """Each call of a console has this header. It only separates rows, and gives no permission or budget."""
 _NAME_CHARACTERS: Final = 128
 _REPORTS_PER_SECOND: Final = 1000
+
+
+class Limiter(Protocol):
+    """The rate limits. Each ``admits_…`` takes the request from the client's budgets if they have room."""
+
+    def admits_call(self, call: UnaryCall | StreamCall, message: bytes) -> bool: ...
+    def admits_watch(self, call: StreamCall, key: bytes) -> bool: ...
+    def admits_v2(self, request: HttpRequest) -> bool: ...
+    def admits_v2_user(self, request: HttpRequest) -> bool: ...
+    def charge(self, call: CallRecord, size: int) -> None: ...
 
 
 @final
@@ -50,12 +51,12 @@ class LoadCounter(Interceptor):
         self,
         callers: Callers,
         requests: KvRequests,
-        budgets: Budgets,
+        limiter: Limiter | None,
         on_refused: Callable[[Caller, str], None] | None,
     ) -> None:
         self._callers: Final = callers
         self._requests: Final = requests
-        self.budgets: Final = budgets
+        self._limiter: Final = limiter
         self._on_refused: Final = on_refused
         self.tables: Final = deque([LoadTable()], LOAD_SECONDS + 1)
         self._reported: Final[dict[RowKey, None]] = {}
@@ -88,12 +89,7 @@ class LoadCounter(Interceptor):
             return self._begin_v2(call)
         assert isinstance(call, (UnaryCall, StreamCall))
         path, is_stream = call.request.path, isinstance(call, StreamCall)
-        is_free = (
-            not self.budgets.rules or path in VITAL_METHODS or path == WATCH or _PROBES.get(path) == message
-        )
-        budgets = () if is_free else self._budgets_of(call)
-        is_admitted = not budgets or self._admit(call, budgets, len(message))
-        call.is_charged = is_admitted and bool(budgets) and path not in _EVENT_STREAMS
+        is_admitted = self._limiter is None or self._noted(call, self._limiter.admits_call(call, message))
         if call.weight and isinstance(call, UnaryCall):
             call.prefix = _prefix(path, message, self._requests.before_handler(call, message))
         if call.weight or (is_stream and not is_admitted):  # a stream counts by its requests
@@ -103,12 +99,10 @@ class LoadCounter(Interceptor):
         return is_admitted
 
     def _begin_v2(self, request: HttpRequest) -> bool:
-        """Apply the limits for the address and the certificate. The user is known only later."""
         request.request_bytes = len(request.target) + len(request.body)
         request.by_console = request.header(_CONSOLE_FIELD[0]) is not None
-        budgets = self._budgets_of(request)  # which records the caller, too
-        request.is_charged = bool(self.budgets.rules) and not _is_refresh(request)
-        if request.is_charged and not self._admit(request, budgets, request.request_bytes):
+        self._callers.of(request)  # records the caller
+        if self._limiter is not None and not self._noted(request, self._limiter.admits_v2(request)):
             request.respond(too_many_requests())
             return False
         return True
@@ -127,14 +121,13 @@ class LoadCounter(Interceptor):
 
         Events count under the prefix that the watches of a stream share.
         """
+        limiter = self._limiter
         if isinstance(call, HttpRequest):
-            return not call.is_charged or self._admit(
-                call, self.budgets.of(call.user, "", ""), call.request_bytes
-            )
+            return limiter is None or self._noted(call, limiter.admits_v2_user(call))
         assert isinstance(call, StreamCall)
         if refusal is not None:
             return True
-        if self.budgets.rules and not self._admit(call, self._budgets_of(call), len(key)):
+        if limiter is not None and not self._noted(call, limiter.admits_watch(call, key)):
             self._row(call, prefix_of(key), 1).refused += 1
             return False
         if not call.has_watches:
@@ -145,9 +138,8 @@ class LoadCounter(Interceptor):
 
     def sent(self, call: CallRecord, size: int, weight: int) -> None:
         """Count responses, and take them from the budgets."""
-        if call.is_charged:
-            for budget in self._budgets_of(call):
-                budget.size -= size
+        if call.is_charged and self._limiter is not None:
+            self._limiter.charge(call, size)
         if weight:
             self._row(call, call.prefix, weight).sent += weight * size
 
@@ -183,12 +175,9 @@ class LoadCounter(Interceptor):
         if not is_admitted:
             row.refused += weight
 
-    def _budgets_of(self, call: CallRecord) -> tuple[Budget, ...]:
-        caller = self._callers.of(call)
-        return self.budgets.of(caller.user, caller.certificate, caller.host)
-
-    def _admit(self, call: CallRecord, budgets: tuple[Budget, ...], size: int) -> bool:
-        if not budgets or self.budgets.admit(budgets, size):
+    def _noted(self, call: CallRecord, is_admitted: bool) -> bool:
+        """Return the limiter's decision, after reporting a refusal."""
+        if is_admitted:
             return True
         user, certificate, host, method, _, _ = self.key_of(call, b"")[0]
         key = user, certificate, host, method, False, b""
@@ -207,15 +196,3 @@ def v2_prefix(request: HttpRequest) -> bytes:
     if not request.path.startswith(V2_KEYS):
         return b""
     return prefix_of(request.path[len(V2_KEYS) : 200].encode("utf-8", "surrogateescape"))
-
-
-def _is_refresh(request: HttpRequest) -> bool:
-    """Return whether a request only renews the TTL of a key, which is the lease of the v2 API."""
-    if request.method != "PUT" or not request.path.startswith(V2_KEYS) or len(request.body) > 1024:
-        return False
-    if "refresh" not in request.query_string and b"refresh" not in request.body:
-        return False
-    try:
-        return parse_key_request(request, 0)[0].refresh is True
-    except V2Error:
-        return False

@@ -1,4 +1,4 @@
-"""The service ``kvorumpb.Load``, and the timer and the task behind it."""
+"""The service ``kvorumpb.Load``, and the timer behind it."""
 
 import asyncio
 from collections import Counter, deque
@@ -8,13 +8,11 @@ from itertools import islice
 from typing import Final, final
 
 from kvorum.api.gate import LOAD
-from kvorum.features.rate_limits.budgets import follow_file
-from kvorum.features.diagnostics.load_counter import V2, LoadCounter, v2_prefix
-from kvorum.features.rate_limits.limit_file import Rules
-from kvorum.features.diagnostics.prefixes import prefix_of
-from kvorum.features.diagnostics.load_table import Counts, LoadTable, RowKey
 from kvorum.api.v3.service import Methods
 from kvorum.base.limits import LOAD_ROWS, LOAD_SECONDS
+from kvorum.features.diagnostics.load_counter import V2, LoadCounter, v2_prefix
+from kvorum.features.diagnostics.load_table import Counts, LoadTable, RowKey
+from kvorum.features.diagnostics.prefixes import prefix_of
 from kvorum.net.calls import CallRecord
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.grpc.stream_call import StreamCall
@@ -27,9 +25,6 @@ from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.runtime.timers import until_next_period
 from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.stream import WatchStream
-from kvorum.telemetry.logging import Logger
-from kvorum.telemetry.metrics import Metrics
-from kvorum.telemetry.problems import Problems
 
 _WATCHES_SEEN: Final = 32
 """Watches of a stream whose keys are looked at. They stand for the others."""
@@ -37,7 +32,7 @@ _WATCHES_SEEN: Final = 32
 
 @final
 class LoadService:
-    """Counts and limits the clients of a member, from its creation until ``stop``."""
+    """Counts the load of a member, from its creation until ``stop``."""
 
     def __init__(
         self,
@@ -55,41 +50,21 @@ class LoadService:
         self._hub: Final = hub
         self._by_certificate: Final = by_certificate
         self._loop: Final = asyncio.get_running_loop()
-        self._budgets: Final = load.budgets
         self._meter: Final = meter
         self._begun: Final = deque([self._loop.time()], LOAD_SECONDS + 1)
         """When each of the tables began."""
         self._timer = self._loop.call_later(until_next_period(self._loop, 1), self._next_second)
         self.on_second: Callable[[], None] = lambda: None
-        self._following: asyncio.Task[None] | None = None
 
-    def register(self, methods: Methods, hides_v2: Callable[[], bool]) -> None:
+    def install(self, methods: Methods, hides_v2: Callable[[], bool]) -> None:
         """Register the handler.
 
         ``hides_v2`` returns whether only the v2 API has users. Then every client may call the handler.
         """
         methods.stream(LOAD + "Top", partial(self._top, hides_v2), "server_stream")
 
-    def bind(self, metrics: Metrics) -> None:
-        """Connect the metric to its source."""
-        refused = self._budgets.refused
-        metrics.bind("kvorum_rate_limited_requests_total", lambda: {(k,): n for k, n in refused.items()})
-
-    def limit(self, path: str, rules: Rules, log: Logger, problems: Problems) -> None:
-        """Apply the rules that were read from a file, and later its changes."""
-        self._set_rules(rules)
-        log.info("loaded the rate limits", path=path, rules=len(rules))
-        self._following = self._loop.create_task(follow_file(path, rules, self._set_rules, log, problems))
-
     def stop(self) -> None:
-        """Stop the timer and the task."""
         self._timer.cancel()
-        if self._following is not None:
-            self._following.cancel()
-
-    def _set_rules(self, rules: Rules) -> None:
-        self._budgets.set_rules(rules)
-        self._meter.see_all(bool(rules))
 
     def _next_second(self) -> None:
         self._meter.next_second()

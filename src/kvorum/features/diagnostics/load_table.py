@@ -3,8 +3,8 @@
 from collections import defaultdict
 from typing import Final, final
 
-from kvorum.features.diagnostics.prefixes import parent_of
 from kvorum.base.limits import LOAD_ROWS
+from kvorum.features.diagnostics.prefixes import parent_of
 
 type RowKey = tuple[str, str, str, str, bool, bytes]
 """User, certificate, host, method, whether a console has made the calls, and prefix."""

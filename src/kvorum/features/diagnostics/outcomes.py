@@ -13,7 +13,6 @@ from typing import Final, NamedTuple, final
 
 from kvorum import errors
 from kvorum.api.caller import Callers
-from kvorum.features.v2.key_request import PREFIX as V2_KEYS
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.errors import EtcdError
 from kvorum.net.calls import CallRecord, Interceptor
@@ -23,6 +22,7 @@ from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.server.position import MemberPosition
 from kvorum.state.apply.operations import TxnOp
+from kvorum.storage.v2.paths import PREFIX as V2_KEYS
 from kvorum.telemetry.work_kinds import KIND_OF_METHOD, READS, RENEWALS, WATCHES
 
 LIMIT: Final = "refused at a limit"

@@ -15,7 +15,6 @@ from math import inf
 from typing import Final, NamedTuple, final
 
 from kvorum.api.caller import Callers
-from kvorum.features.v2.key_request import PREFIX as V2_KEYS
 from kvorum.api.v3.interceptors.call_contents import first_keys
 from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base import limits
@@ -23,20 +22,21 @@ from kvorum.base.duration import SECOND, Duration
 from kvorum.base.golang import quote
 from kvorum.base.utc import time_text
 from kvorum.errors import CODE_NAMES, OK
+from kvorum.features.diagnostics import steps
+from kvorum.features.diagnostics.steps import APPLY, CONSENSUS, QUEUE, SENDING, STEPS
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.metering import Meter
 from kvorum.proto.timing_pb2 import SlowCall, SlowResponse
 from kvorum.runtime.timers import Timers
-from kvorum.features.diagnostics import steps
 from kvorum.server.observe.request_text import LOGGED_KEY_BYTES
-from kvorum.features.diagnostics.steps import APPLY, CONSENSUS, QUEUE, SENDING, STEPS
 from kvorum.server.observe.timeline import Timeline
 from kvorum.server.position import MemberPosition
 from kvorum.server.proposals import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.state.apply.operations import RangeOp, TxnOp
+from kvorum.storage.v2.paths import PREFIX as V2_KEYS
 from kvorum.telemetry.logging import Logger
 
 _OPERATIONS: Final = {

@@ -10,12 +10,12 @@ from functools import lru_cache
 from typing import Any, Final, cast, final
 from urllib.parse import unquote
 
-from kvorum.features.gateway.loopback import CLIENT_FACTS, TOO_LARGE, Metadata
-from kvorum.features.gateway.to_json import STEP_BYTES
 from kvorum.base.limits import MAX_HEADER_LIST_BYTES
 from kvorum.base.pieces import Piece, joined
 from kvorum.base.urls import format_remote_address
 from kvorum.errors import OK, RESOURCE_EXHAUSTED
+from kvorum.features.gateway.loopback import CLIENT_FACTS, TOO_LARGE, Metadata
+from kvorum.features.gateway.to_json import STEP_BYTES
 from kvorum.net.grpc.connection import NO_DEADLINE, CallConnection, CallPlan
 from kvorum.net.grpc.messages import StatusError, check_prefix
 from kvorum.net.grpc.server import GrpcServer

@@ -14,6 +14,7 @@ from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
 from kvorum import errors
+from kvorum.base.limits import GRPC_OVERHEAD_BYTES
 from kvorum.features.gateway import openapi, to_json
 from kvorum.features.gateway.direct import DirectConnection, prepare
 from kvorum.features.gateway.from_json import JsonError, first_value, parse
@@ -22,7 +23,6 @@ from kvorum.features.gateway.json_stream import JsonStream
 from kvorum.features.gateway.loopback import LoopbackPool, Metadata
 from kvorum.features.gateway.websocket import WebSocketImport, converse, converse_once, credentials
 from kvorum.features.gateway.write_steps import write_in_steps
-from kvorum.base.limits import GRPC_OVERHEAD_BYTES
 from kvorum.net.grpc.messages import StatusError
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.server import HttpServer

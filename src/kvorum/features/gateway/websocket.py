@@ -13,13 +13,13 @@ from typing import Any, Final, final
 
 from google.protobuf.descriptor import MethodDescriptor
 
+from kvorum.errors import OK
 from kvorum.features.gateway import to_json
 from kvorum.features.gateway.direct import DirectConnection, prepare
 from kvorum.features.gateway.json_errors import error_text
 from kvorum.features.gateway.json_stream import JsonStream, read_requests
 from kvorum.features.gateway.loopback import Metadata
 from kvorum.features.gateway.write_steps import write_in_steps
-from kvorum.errors import OK
 from kvorum.net.grpc.messages import StatusError
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse

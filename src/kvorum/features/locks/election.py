@@ -16,14 +16,15 @@ from weakref import WeakValueDictionary
 
 from kvorum import errors
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
-from kvorum.features.locks.election_observer import UNSURE, VACANT, KeptValues, Leadership, Subscription
-from kvorum.features.locks.local_client import created_at, get, put
-from kvorum.features.locks.queues import QueueEntry, Queues, queue_key
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, Responder, only_request, parse, parse_streamed
 from kvorum.api.v3.stepped_response import SteppedResponse
+from kvorum.base.key_range import queue_key
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError, known_error
+from kvorum.features.locks.election_observer import UNSURE, VACANT, KeptValues, Leadership, Subscription
+from kvorum.features.locks.local_client import created_at, get, put
+from kvorum.features.locks.queues import QueueEntry, Queues
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
@@ -72,7 +73,7 @@ class ElectionService:
     _unsent: WeakValueDictionary[tuple[bytes, int], _Leader] = field(default_factory=WeakValueDictionary)
     """The leaders that Observe calls have read and not yet sent, by key and revision."""
 
-    def register(self, server: Methods) -> None:
+    def install(self, server: Methods) -> None:
         """Register the service's methods."""
         server.unary("/v3electionpb.Election/Campaign", self.campaign)
         server.unary("/v3electionpb.Election/Proclaim", self.proclaim)

@@ -17,10 +17,11 @@ from typing import Final, final
 
 from kvorum import errors
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
-from kvorum.features.locks.local_client import created_at, get, put
-from kvorum.features.locks.queues import QueueEntry, Queues, queue_key
 from kvorum.api.v3.service import Methods, Responder, Writes, parse
+from kvorum.base.key_range import queue_key
 from kvorum.errors import EtcdError, known_error
+from kvorum.features.locks.local_client import created_at, get, put
+from kvorum.features.locks.queues import QueueEntry, Queues
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, TxnRequest
 from kvorum.proto.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest
@@ -40,7 +41,7 @@ class LockService:
     queues: Queues
     blocking_calls: BlockingCalls
 
-    def register(self, server: Methods) -> None:
+    def install(self, server: Methods) -> None:
         """Register the service's methods."""
         server.unary("/v3lockpb.Lock/Lock", self.lock)
         server.unary("/v3lockpb.Lock/Unlock", self.unlock)

@@ -27,8 +27,8 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import errors
-from kvorum.features.locks.local_client import CreatedKey, LocalClient, created_at, put_at
 from kvorum.base import limits
+from kvorum.features.locks.local_client import CreatedKey, LocalClient, created_at, put_at
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import PutRequest, RequestOp, TxnRequest
@@ -321,11 +321,6 @@ class QueueEntry:
         place, self._place = self._place, None
         if place is not None:
             self._queues.exit(place, delete=delete)
-
-
-def queue_key(name: bytes, lease: int) -> bytes:
-    """Return the key of a lease in the queue of a lock or election: ``<name>/<lease in hexadecimal>``."""
-    return b"%s/%s" % (name, f"{lease:x}".encode())
 
 
 def _prefix_of(key: bytes) -> bytes:

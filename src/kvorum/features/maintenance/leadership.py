@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from typing import Final, final
 
 from kvorum.base import limits
+from kvorum.features.maintenance.task import MaintenanceTask
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.timers import pause
 from kvorum.server.maintenance.notes import Note, PeerNotes
-from kvorum.features.maintenance.task import MaintenanceTask
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger, hex_id
 

@@ -6,9 +6,9 @@ from typing import Final, final
 from kvorum import errors
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.features.maintenance.task import MaintenanceTask
 from kvorum.raft.rawnode import RawNode
 from kvorum.server.maintenance.notes import PeerNotes
-from kvorum.features.maintenance.task import MaintenanceTask
 from kvorum.server.node import Node
 from kvorum.state.apply.alarms import CORRUPT
 from kvorum.telemetry.logging import Logger, hex_id

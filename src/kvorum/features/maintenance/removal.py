@@ -9,9 +9,9 @@ from kvorum.base import limits
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.reconfig_check import Connections
+from kvorum.features.maintenance.task import MaintenanceTask
 from kvorum.raft.rawnode import RawNode
 from kvorum.server.maintenance.notes import PeerNotes
-from kvorum.features.maintenance.task import MaintenanceTask
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger, hex_id
 

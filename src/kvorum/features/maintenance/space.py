@@ -11,9 +11,9 @@ from functools import partial
 from typing import final
 
 from kvorum.base import limits
+from kvorum.features.maintenance.task import MaintenanceTask
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.runtime.callbacks import settle
-from kvorum.features.maintenance.task import MaintenanceTask
 from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NOSPACE
 from kvorum.state.apply.applier import Result

@@ -4,13 +4,12 @@ A budget fills at its rate, and holds one second of it. The size of an answer is
 bytes may become a debt. The client is refused until that is paid.
 """
 
-import asyncio
 import ipaddress
 import math
 from collections.abc import Callable
-from functools import partial
 from typing import Final, final
 
+from kvorum.base.limits import RATE_LIMITED_CLIENTS
 from kvorum.features.rate_limits.limit_file import (
     ADDRESS,
     CERTIFICATE,
@@ -20,13 +19,7 @@ from kvorum.features.rate_limits.limit_file import (
     Limit,
     Network,
     Rules,
-    read_rules,
 )
-from kvorum.base.limits import RATE_LIMITED_CLIENTS
-from kvorum.config.settings import ConfigError
-from kvorum.runtime.system.changing_files import TLS_FILES_CHECK_SECONDS, FileSource
-from kvorum.telemetry.logging import Logger
-from kvorum.telemetry.problems import Problems
 
 
 @final
@@ -124,34 +117,3 @@ class Budgets:
                 if budget is not None:
                     return budget
         return None
-
-
-async def follow_file(
-    path: str, first: Rules, apply: Callable[[Rules], None], log: Logger, problems: Problems
-) -> None:
-    """Apply the file whenever it has changed, until this is cancelled. ``first`` is in force now.
-
-    A content counts when two checks in a row have found it. So a file that is being written has no effect.
-    """
-    source = await asyncio.to_thread(FileSource, [path], partial(_rules_or_problem, path), lambda _: None)
-    seen = source.latest
-    handled: Rules | str = first
-    while True:
-        await asyncio.sleep(TLS_FILES_CHECK_SECONDS * 1.01)
-        before, seen = seen, await source.fresh()
-        if seen == before and seen != handled:
-            handled = seen
-            if isinstance(seen, str):
-                log.warn("cannot load the rate limits; the old ones stay in force", error=seen)
-                problems.report("rate-limits", seen)
-            else:
-                apply(seen)
-                problems.clear("rate-limits")
-                log.info("loaded the rate limits", path=path, rules=len(seen))
-
-
-def _rules_or_problem(path: str) -> Rules | str:
-    try:
-        return read_rules(path)
-    except ConfigError as error:
-        return str(error)

@@ -12,13 +12,13 @@ import json
 from collections.abc import Sequence
 from typing import Final, NamedTuple, final
 
-from kvorum.server.checks.state_hash import USERS, V2_KEYS
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.errors import EtcdError
+from kvorum.features.scrub.corruption import without_wrong_hashes
 from kvorum.features.scrub.digests import NO_KEYS, PATH, Digest, Digests, NoDigestError, parse_digest
 from kvorum.runtime.timers import pause
-from kvorum.features.scrub.corruption import without_wrong_hashes
+from kvorum.server.checks.state_hash import USERS, V2_KEYS
 from kvorum.server.maintenance.peer_hashes import NoHash, PeerHash, PeerHashes, PeerRequests
 from kvorum.server.maintenance.precedence import ATTEMPTS
 from kvorum.server.node import Node

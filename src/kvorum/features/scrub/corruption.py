@@ -23,6 +23,7 @@ from kvorum.cluster.forward import PeerHttpClient
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.runtime.timers import pause
+from kvorum.server.damage import CorruptionError
 from kvorum.server.maintenance.peer_hashes import (
     COMPACTED,
     FUTURE_REVISION,
@@ -55,10 +56,6 @@ _SLOWER_FACTOR: Final = 10
 """How much longer than the leader a member may take for its hash, which may wait for other hashes."""
 WHOLE_CLUSTER: Final = 0
 """The member ID of the alarm if there is no majority with equal data."""
-
-
-class CorruptionError(Exception):
-    """This member's keys differ from those of the other members. The text is etcd's."""
 
 
 def find_corrupt(hashes: Mapping[int, int], members: int) -> list[int]:

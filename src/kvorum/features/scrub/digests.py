@@ -10,7 +10,6 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing
 from typing import Any, Final, NamedTuple, final
 
-from kvorum.server.checks.state_hash import LEASES, USERS, V2_KEYS, hash_tables
 from kvorum.base import limits
 from kvorum.base.steps import Steps
 from kvorum.features.scrub.pace import Pace
@@ -18,6 +17,7 @@ from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, 
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import checkpoint
 from kvorum.runtime.timers import pause
+from kvorum.server.checks.state_hash import LEASES, USERS, V2_KEYS, hash_tables
 from kvorum.server.maintenance.precedence import GaveWayError, Hold
 from kvorum.server.node import Node
 from kvorum.storage.damage import DamageError

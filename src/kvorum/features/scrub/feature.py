@@ -1,44 +1,45 @@
-"""Connects the scrubber to a real member: its ports, its clients' calls, and ``kvorumctl scrub``."""
+"""The entry point of scrubs and of etcd's corruption checks, and the call of ``kvorumctl scrub``."""
 
 from functools import partial
 
 from kvorum.api.gate import SCRUB
-from kvorum.config.settings import Config
-from kvorum.member.peer_connections import ClusterServices, MemberTransport
-from kvorum.api.ports import Ports
+from kvorum.api.problem_messages import encodable
+from kvorum.api.v3.shared import V3Api
+from kvorum.features.host import Host
 from kvorum.features.scrub.scrubber import Scrubber
-from kvorum.runtime.services import Services
-from kvorum.member.serving.v3_api import V3Api
-from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto.scrub_pb2 import ScrubResponse
-from kvorum.server.node import Node
-from kvorum.telemetry.logging import Logger
-from kvorum.telemetry.metrics import Metrics
+from kvorum.storage.wal.wal import Wal
+lazy from kvorum.features.scrub.corruption import CorruptionChecks
 
 
-def add_scrubber(
-    config: Config,
-    node: Node,
-    parts: OpenedFiles,
-    transport: MemberTransport,
-    cluster: ClusterServices,
-    *,
-    ports: Ports,
-    v3: V3Api,
-    metrics: Metrics,
-    services: Services,
-    log: Logger,
-) -> Scrubber:
-    """Create the scrubber, register its route, method and metrics, and start it with the other services."""
-    client, hand_over = transport.connections.client, cluster.leader_transfer.before_stop
-    scrubber = Scrubber(config, node, parts, client, transport.callbacks.source, hand_over, log)
-    scrubber.install(ports.peer_http)
-    scrubber.bind(metrics)
-    scrubber.when_outvoted = v3.end_calls_for_data
-    ports.grpc.stream(SCRUB, partial(_run, scrubber, config.name, v3), "server_stream")
-    services.add("scrubber", start=scrubber.start, stop=scrubber.stop)
+def install(host: Host, wal: Wal) -> Scrubber:
+    config, node, hand_over = host.config, host.node, host.leader_transfer.before_stop
+    scrubber = Scrubber(config, node, host.raft, wal, host.peers.client, host.snapshots, hand_over, host.log)
+    scrubber.install(host.ports.peer_http)
+    scrubber.bind(host.metrics)
+    scrubber.when_outvoted = host.v3.end_calls_for_data
+    host.ports.grpc.stream(SCRUB, partial(_run, scrubber, config.name, host.v3), "server_stream")
+    host.services.add("scrubber", start=scrubber.start, stop=scrubber.stop)
+    if config.corrupt_check_time > 0:
+        check = partial(_corruption_checks(host).run_periodically, config.corrupt_check_time, node.problems)
+        host.services.add_task("corruption check", check)
+    if config.features.is_enabled("CompactHashCheck"):
+        check = partial(
+            _corruption_checks(host).run_after_compactions, config.compact_hash_check_time, node.problems
+        )
+        host.services.add_task("check of compaction hashes", check)
     return scrubber
+
+
+async def check_before_start(host: Host) -> None:
+    """Compare the data with that of the other members (``InitialCorruptCheck``). Raises CorruptionError."""
+    await _corruption_checks(host).check_before_start()
+
+
+def _corruption_checks(host: Host) -> CorruptionChecks:
+    timeout = float(host.config.request_timeout.seconds)
+    return CorruptionChecks(host.node, host.peers.client, host.log, timeout_seconds=timeout)
 
 
 async def _run(scrubber: Scrubber, name: str, v3: V3Api, call: StreamCall) -> None:
@@ -46,18 +47,13 @@ async def _run(scrubber: Scrubber, name: str, v3: V3Api, call: StreamCall) -> No
     with v3.streams.track(call):
         result = await scrubber.run()
     response = ScrubResponse(
-        name=_encodable(name),
-        damage=map(_encodable, result.damage),
-        difference=_encodable(result.difference),
-        failures=map(_encodable, result.failures),
+        name=encodable(name),
+        damage=map(encodable, result.damage),
+        difference=encodable(result.difference),
+        failures=map(encodable, result.failures),
         records=result.records,
         log_files=result.log_files,
         equal_members=result.equal_members,
         seconds=result.seconds,
     )
     await call.write(response.SerializeToString())
-
-
-def _encodable(text: str) -> str:
-    """Replace what protobuf refuses, such as the bytes of a file name that are not UTF-8."""
-    return text.encode(errors="replace").decode()

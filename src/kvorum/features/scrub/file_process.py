@@ -14,10 +14,10 @@ from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field
 from typing import Final, final
 
-from kvorum.runtime.helpers.child import DATABASE_REPLACED, NICENESS
-from kvorum.runtime.system.uncached_reads import find_bad_block
-from kvorum.runtime.system.priority import lower_priority
 from kvorum.features.scrub.log_files import LogFiles, check_log
+from kvorum.runtime.helpers.child import DATABASE_REPLACED, NICENESS
+from kvorum.runtime.system.priority import lower_priority
+from kvorum.runtime.system.uncached_reads import find_bad_block
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity, FileReplacedError

@@ -13,19 +13,21 @@ from typing import Final, final
 
 from kvorum.base.findings import DELETED
 from kvorum.base.golang import human_bytes
+from kvorum.config.settings import Config
+from kvorum.features.scrub.file_process import HOLDS_DATABASE, Findings
+from kvorum.features.scrub.log_files import LogFiles, check_log
 from kvorum.features.scrub.pace import Pace
-from kvorum.member.start.bootstrap import OpenedFiles
+from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.helpers import process
 from kvorum.runtime.helpers.child import DATABASE_REPLACED
 from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.timers import pause
 from kvorum.server.node import Node
 from kvorum.server.snapshots.transfer import commit_applied
-from kvorum.features.scrub.file_process import HOLDS_DATABASE, Findings
-from kvorum.features.scrub.log_files import LogFiles, check_log
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.own_directory import check_not_replaced
 from kvorum.storage.wal.disk import Disk, OsDisk
+from kvorum.storage.wal.wal import Wal
 
 _PROGRAM: Final = "kvorum.features.scrub.file_process"
 _BAD_PAGE: Final = (-signal.SIGBUS, -signal.SIGSEGV)
@@ -52,12 +54,14 @@ class FileCheck:
     """Checks the files of one member. With ``disk``, the log is read from there, and in this process."""
 
     def __init__(
-        self, node: Node, parts: OpenedFiles, pace: Pace, wal_directory: str, disk: Disk | None
+        self, config: Config, node: Node, raft: RawNode, wal: Wal, pace: Pace, disk: Disk | None
     ) -> None:
         self._node: Final = node
-        self._parts: Final = parts
+        self._raft: Final = raft
+        self._wal: Final = wal
         self._pace: Final = pace
-        self._wal_directory: Final = wal_directory
+        self._wal_directory: Final = str(config.wal_path)
+        self._snap_directory: Final = str(config.snap_path)
         self._disk: Final = disk
 
     async def run(self) -> tuple[Findings, str]:
@@ -71,7 +75,7 @@ class FileCheck:
         found, failure = await self._read()
         if found.faults:
             found, failure = await self._read()
-        exists, open_paths = (self._disk or OsDisk()).exists, self._parts.wal.segment_paths
+        exists, open_paths = (self._disk or OsDisk()).exists, self._wal.segment_paths
         missing = [path for path in open_paths() if not exists(path)]
         # The member writes on to a deleted file. It closes a segment before a thread purges it.
         found.faults += [f"the log segment {path} is missing" for path in missing if path in open_paths()]
@@ -114,7 +118,7 @@ class FileCheck:
 
     async def _run_process(self, arguments: list[str]) -> process.ProcessResult:
         backend, began = self._node.store.backend, None
-        free_bytes = disk_space(self._parts.snapshotter.directory).free
+        free_bytes = disk_space(self._snap_directory).free
         allowed = max(min(max(_GROWTH_BYTES, backend.size_in_use // 4), free_bytes // 2), 1)
         async with process.start(_PROGRAM, arguments, ()) as child:
             while (line := await child.stdout.readline())[:1].isdigit():
@@ -132,8 +136,5 @@ class FileCheck:
             return (await process.result_of(child))._replace(first_line=line)
 
     def _log_files(self) -> LogFiles:
-        parts = self._parts
-        durable = min(parts.raft.durable_index, self._node.position.committed_index)
-        return LogFiles(
-            self._wal_directory, parts.snapshotter.directory, parts.wal.segment_paths()[0], durable
-        )
+        durable = min(self._raft.durable_index, self._node.position.committed_index)
+        return LogFiles(self._wal_directory, self._snap_directory, self._wal.segment_paths()[0], durable)

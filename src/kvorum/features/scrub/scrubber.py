@@ -18,7 +18,6 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, final
 
-from kvorum.server.checks.state_hash import USERS
 from kvorum.base import limits
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
@@ -27,10 +26,11 @@ from kvorum.features.scrub.comparison import Agreement, PeerComparison
 from kvorum.features.scrub.digests import PATH, Digests
 from kvorum.features.scrub.files import FileCheck
 from kvorum.features.scrub.pace import Pace
-from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.net.http1.server import HttpServer
+from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.tasks import Tasks
 from kvorum.runtime.timers import pause
+from kvorum.server.checks.state_hash import USERS
 from kvorum.server.integrity import WRONG_DATA, Cause
 from kvorum.server.maintenance.peer_hashes import PeerRequests
 from kvorum.server.node import Node
@@ -38,6 +38,7 @@ from kvorum.server.snapshots.transfer import SnapshotSource
 from kvorum.storage.damage import DamageError
 from kvorum.storage.layout import SCRUB_FILE
 from kvorum.storage.wal.disk import Disk, OsDisk
+from kvorum.storage.wal.wal import Wal
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.metrics import Metrics
 
@@ -79,7 +80,8 @@ class Scrubber:
         self,
         config: Config,
         node: Node,
-        parts: OpenedFiles,
+        raft: RawNode,
+        wal: Wal,
         client: PeerRequests,
         snapshots: SnapshotSource,
         hand_over: Callable[[], Awaitable[None]],
@@ -99,7 +101,7 @@ class Scrubber:
         self._path: Final = config.member_path / SCRUB_FILE
         pace = Pace(node)
         self._digests: Final = Digests(node, pace, time.perf_counter if disk is None else self._now)
-        self._files: Final = FileCheck(node, parts, pace, str(config.wal_path), disk)
+        self._files: Final = FileCheck(config, node, raft, wal, pace, disk)
         self._comparison: Final = PeerComparison(node, self._digests, client, log)
         self._tasks: Final = Tasks(log)
         self._running: asyncio.Task[ScrubResult] | None = None

@@ -12,16 +12,11 @@ from functools import partial
 from typing import Final, final
 
 from kvorum.api.v2_auth.credentials import OPERATION_ERRORS, Credentials, V2Access
+from kvorum.api.v2_auth.errors import NOT_AUTHORISED, MessageError, internal_error
 from kvorum.api.v2_auth.go_json import first_value
-from kvorum.features.v2.responses import (
-    NOT_AUTHORISED,
-    MessageError,
-    V2Responses,
-    internal_error,
-    method_not_allowed,
-)
 from kvorum.api.v2_auth.users import Role, User, auth_error, with_roles_json
 from kvorum.base.steps import Steps
+from kvorum.features.v2.responses import V2Responses, method_not_allowed
 from kvorum.net.http1.forms import FormError, read_form
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse

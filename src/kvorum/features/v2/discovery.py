@@ -15,11 +15,11 @@ from collections.abc import Callable, Coroutine
 from http import HTTPStatus
 from typing import Any, Final, final
 
-from kvorum.features.v2.key_request import PREFIX, STORE_PREFIX, parse_key_request
-from kvorum.features.v2.keys import KeyOperations
-from kvorum.features.v2.responses import V2Responses
 from kvorum.base import limits
 from kvorum.errors import EtcdError
+from kvorum.features.v2.key_request import parse_key_request
+from kvorum.features.v2.keys import KeyOperations
+from kvorum.features.v2.responses import V2Responses
 from kvorum.net.http1.forms import read_form
 from kvorum.net.http1.router import NOT_FOUND
 from kvorum.net.http1.server import HttpServer
@@ -27,6 +27,7 @@ from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.server.v2.store import REGISTRY, Outcome, V2Server
 from kvorum.storage.v2.errors import KEY_NOT_FOUND, V2Error
 from kvorum.storage.v2.event import NodeView
+from kvorum.storage.v2.paths import PREFIX, STORE_PREFIX
 from kvorum.storage.v2.request import V2Request
 
 DISCOVERY_SERVICE_DEFAULT_SIZE: Final = 3

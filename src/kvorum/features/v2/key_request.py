@@ -4,7 +4,6 @@ Parameters are taken from the query and the form, for all methods. A parameter t
 method is checked all the same. Source: etcd 3.4.23 ``v2http/client.go`` ``parseKeyRequest``.
 """
 
-import posixpath
 from typing import Final
 
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, GoSyntaxError, parse_bool
@@ -20,15 +19,12 @@ from kvorum.storage.v2.errors import (
     TTL_NAN,
     V2Error,
 )
+from kvorum.storage.v2.paths import PREFIX, store_path
 from kvorum.storage.v2.request import V2Request
 
 V2_PATH_COST_BYTES: Final = 8 * 1024 * 1024
 """Number of a path's parts times its length. A snapshot has the path of each directory, so a request of 40 kB
 could otherwise add 20,000 directories with 400 MB of paths (etcd: no bound)."""
-
-PREFIX: Final = "/v2/keys"
-STORE_PREFIX: Final = "/1"
-"""The directory of the clients' keys in the store (etcd ``StoreKeysPrefix``)."""
 
 _NANOSECONDS: Final = 1_000_000_000
 _LONGEST_NUMBER: Final = len(str(MAX_UINT64))
@@ -55,14 +51,6 @@ def parse_key_request(request: HttpRequest, now_ns: int) -> tuple[V2Request, boo
     if len(form) == ("value" in form):  # no other parameter
         return parsed, False
     return parsed, _take_parameters(parsed, form, now_ns)
-
-
-def store_path(path: str) -> str:
-    """Return the store's path for a URL's path (Go ``path.Join``): with another prefix and no final slash."""
-    key = path[len(PREFIX) :]
-    if "//" in key or "/." in key:
-        key = posixpath.normpath("/" + key.lstrip("/"))
-    return STORE_PREFIX + key.rstrip("/")
 
 
 def _cost_of(path: str) -> int:
@@ -130,3 +118,15 @@ def _flag(form: Form, name: str, quoted: str = '"{}"') -> bool:
         return parse_bool(text)
     except GoSyntaxError:
         raise V2Error(INVALID_FIELD, f"invalid value for {quoted.format(name)}") from None
+
+
+def is_refresh(request: HttpRequest) -> bool:
+    """Return whether a request only renews the TTL of a key, which is the lease of the v2 API."""
+    if request.method != "PUT" or not request.path.startswith(PREFIX) or len(request.body) > 1024:
+        return False
+    if "refresh" not in request.query_string and b"refresh" not in request.body:
+        return False
+    try:
+        return parse_key_request(request, 0)[0].refresh is True
+    except V2Error:
+        return False

@@ -9,13 +9,15 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final, final
 
 from kvorum.api.v2_auth.credentials import UpToDate, V2Access
-from kvorum.features.v2.key_request import PREFIX, parse_key_request
-from kvorum.features.v2.long_polls import LongPolls
-from kvorum.features.v2.responses import KEYS, V2Responses, too_many_requests
+from kvorum.api.v2_auth.errors import too_many_requests
 from kvorum.errors import ERR_REQUEST_TOO_LARGE, EtcdError
+from kvorum.features.v2.key_request import parse_key_request
+from kvorum.features.v2.long_polls import LongPolls
+from kvorum.features.v2.responses import KEYS, V2Responses
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.server.v2.store import Done, V2Server
 from kvorum.storage.v2.errors import UNAUTHORIZED, V2Error
+from kvorum.storage.v2.paths import PREFIX
 from kvorum.storage.v2.request import V2Request
 
 METHODS: Final = ("HEAD", "GET", "PUT", "POST", "DELETE")

@@ -8,8 +8,8 @@ from functools import partial
 from typing import Any, Final, final
 
 from kvorum.api.membership_access import MembershipAccess
+from kvorum.api.v2_auth.errors import NOT_AUTHORISED, MessageError
 from kvorum.api.v2_auth.go_json import error_text, kind_of, valid_text
-from kvorum.features.v2.responses import NOT_AUTHORISED, MessageError, V2Responses, method_not_allowed
 from kvorum.base.go_json import json_string
 from kvorum.base.golang import MAX_UINT64
 from kvorum.base.urls import parse_urls
@@ -17,6 +17,7 @@ from kvorum.cluster.conf_changes import ERR_ID_REMOVED, MemberInfo
 from kvorum.cluster.membership import Cluster
 from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.errors import ERR_MEMBER_EXIST, ERR_MEMBER_NOT_FOUND, ERR_PEER_URL_EXIST, EtcdError
+from kvorum.features.v2.responses import V2Responses, method_not_allowed
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import TEXT_PLAIN, HttpRequest, HttpResponse
 from kvorum.storage.v2 import deep_json

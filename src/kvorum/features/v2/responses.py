@@ -8,9 +8,9 @@ routes pass a list of headers. Headers are sorted by name, as Go sends them. Sou
 from collections import deque
 from typing import Final, final
 
+from kvorum.api.v2_auth.errors import MessageError, internal_error
+from kvorum.errors import EtcdError
 from kvorum.features.v2.long_values import line_in_steps
-from kvorum.base.go_json import json_string
-from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, EtcdError
 from kvorum.net.http1.types import APPLICATION_JSON, NO_SNIFF, TEXT_PLAIN, HttpRequest, HttpResponse
 from kvorum.server.position import MemberPosition
 from kvorum.server.v2.store import Outcome
@@ -95,35 +95,6 @@ class V2Responses:
         if isinstance(error, EtcdError):
             error = internal_error()
         return error.response((self.cluster,))
-
-
-@final
-class MessageError(Exception):
-    """An error with the body ``{"message": ...}``."""
-
-    def __init__(self, status: int, message: str) -> None:
-        super().__init__(status, message)
-        self.status: Final = status
-        self.message: Final = message
-
-    def response(self, more: tuple[tuple[str, str], ...] = ()) -> HttpResponse:
-        """Return the response. ``more`` are headers whose names sort after Content-Type."""
-        body = f'{{"message":{json_string(self.message)}}}'.encode()
-        return HttpResponse(self.status, body, (APPLICATION_JSON, *more))
-
-
-def internal_error() -> MessageError:
-    """Return the error for a failure that the client didn't cause."""
-    return MessageError(500, "Internal Server Error")
-
-
-NOT_AUTHORISED: Final = MessageError(401, "Insufficient credentials")
-
-
-def too_many_requests() -> HttpResponse:
-    """Return the response to a client beyond its rate limit. The body is that of etcd's overload."""
-    error = V2Error(RAFT_INTERNAL, ERR_REQUEST_TOO_MANY_REQUESTS.message)
-    return HttpResponse(429, error.to_json() + b"\n", (APPLICATION_JSON, ("Retry-After", "1")))
 
 
 def method_not_allowed(allowed: tuple[str, ...], *more: tuple[str, str]) -> HttpResponse:

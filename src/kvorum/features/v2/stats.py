@@ -6,7 +6,7 @@ Source of behaviour: etcd 3.4.23 ``v2http/client.go`` (statsHandler), ``v2stats/
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum.features.v2.responses import MessageError
+from kvorum.api.v2_auth.errors import MessageError
 from kvorum.base.duration import Duration
 from kvorum.base.go_json import json_string
 from kvorum.cluster.membership import Cluster

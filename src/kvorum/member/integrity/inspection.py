@@ -8,7 +8,6 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from kvorum.server.checks.state_hash import hash_tables
 from kvorum.base.presence import exists
 from kvorum.base.steps import finish
 from kvorum.cluster import conf_changes
@@ -23,6 +22,7 @@ from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_CONF_CHANGE, Entry
+from kvorum.server.checks.state_hash import hash_tables
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file

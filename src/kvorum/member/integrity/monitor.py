@@ -13,7 +13,7 @@ from kvorum.member.integrity.inspection import history_of, with_log
 from kvorum.member.integrity.records import MemberRecords, SavedHistory
 from kvorum.member.integrity.states import Directory
 from kvorum.member.integrity.status import RUNNING, PeerStatus, Promise, is_permanent_learner
-from kvorum.member.peer_connections import ClusterServices
+from kvorum.member.peer_connections import MemberTransport
 from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.server.driver import Driver
 
@@ -33,7 +33,7 @@ class Monitor:
         config: Config,
         parts: OpenedFiles,
         driver: Driver,
-        services: ClusterServices,
+        transport: MemberTransport,
         records: MemberRecords,
         seen: dict[int, Promise],
     ) -> None:
@@ -41,7 +41,7 @@ class Monitor:
         self.parts: Final = parts
         self.driver: Final = driver
         self.node: Final = driver.node
-        self.services: Final = services
+        self.transport: Final = transport
         self._records: Final = records
         self._seen: Final = seen
         self._saved = records.history(), records.peers()
@@ -65,7 +65,7 @@ class Monitor:
                     member_id, Promise(current.term, 0, progress.match, min(progress.match, raft.commit))
                 )
         promise = Promise(synced.term, synced.vote, 0, min(raft.commit, raft.durable_index))
-        is_connected = self.services.connections.active_since
+        is_connected = self.transport.connections.active_since
         return with_log(at_start, history.extended(raft.entries_after(history.end)), promise).changed(
             member_id=cluster.local_id,
             cluster_id=cluster.id,

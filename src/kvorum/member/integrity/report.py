@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, final
 
 lazy from google.protobuf.json_format import MessageToDict
 
+from kvorum.api.problem_messages import encodable, problem_messages
 from kvorum.config.settings import Config
 from kvorum.member.integrity import advice
 from kvorum.member.integrity.conclusions import conclude, listens_elsewhere
@@ -47,26 +48,6 @@ class _PastRepairs(NamedTuple):
     times: tuple[float, ...] = ()
     copy_bytes: tuple[int, ...] = ()
     empty_join: EmptyJoin | None = None
-
-
-def encodable(text: str) -> str:
-    """Replace what protobuf refuses, such as the bytes of a file name that are no UTF-8."""
-    return text.encode(errors="replace").decode()
-
-
-def problem_messages(problems: Problems, now: float, *, is_root: bool) -> list[pb.CurrentProblem]:
-    """Return the current problems, with their causes only for root."""
-    return [
-        pb.CurrentProblem(
-            kind=kind,
-            summary=encodable(summary),
-            cause=encodable(cause) if is_root else "",
-            advice=encodable(advice),
-            is_urgent=is_urgent,
-            age_seconds=now - since,
-        )
-        for kind, summary, cause, advice, is_urgent, since in problems.current()
-    ]
 
 
 @final

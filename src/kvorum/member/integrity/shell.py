@@ -17,9 +17,11 @@ from kvorum.member.integrity.advice import REPEATED_FORCE, Explanation, RemedyKi
 from kvorum.member.integrity.comparison import unconfirmed_peers
 from kvorum.member.integrity.exchange import NotAdmittedError, Responses, StatusExchange, Urls
 from kvorum.member.integrity.history import FIRST_TERM
-from kvorum.member.integrity.monitor import RunInThread, Monitor
+from kvorum.member.integrity.monitor import Monitor, RunInThread
 from kvorum.member.integrity.plan_empty import LISTENING_AGE
 from kvorum.member.integrity.records import EmptyJoin, FileCondition, FileSystem, LastStart, MemberRecords
+from kvorum.member.integrity.self_repair.admission import Admission, AdmissionNeeds
+from kvorum.member.integrity.self_repair.set_aside import SetAside
 from kvorum.member.integrity.states import (
     WITH_RAFT,
     Action,
@@ -40,9 +42,7 @@ from kvorum.member.integrity.status import (
     Promise,
     fingerprint,
 )
-from kvorum.member.peer_connections import ClusterServices
-from kvorum.member.self_repair.admission import Admission, VerifyFiles
-from kvorum.member.self_repair.set_aside import SetAside
+from kvorum.member.peer_connections import MemberTransport
 from kvorum.member.start import joining
 from kvorum.member.start.bootstrap import JoinedCluster, OpenedFiles
 from kvorum.net.http1.server import HttpServer
@@ -221,19 +221,18 @@ class IntegrityChecks:
         self._joins_as = self._new_id()  # the last one may be its ID now
         self.records.save_identity(LastStart(parts.member_id, read.condition, self._config.force_new_cluster))
 
-    def begin(
-        self, http: HttpServer, driver: Driver, services: ClusterServices, verify_files: VerifyFiles
+    def start(
+        self, http: HttpServer, driver: Driver, transport: MemberTransport, needs: AdmissionNeeds | None
     ) -> None:
-        """Begin beside a node. Call it before the node receives its first message. Raises OSError."""
+        """Start beside a node. Call it before the node receives its first message. Raises OSError."""
         config, parts = self._config, self._read.parts
         assert parts is not None, "entered before"
-        self._monitor = Monitor(config, parts, driver, services, self.records, self._read.seen)
+        self._monitor = Monitor(config, parts, driver, transport, self.records, self._read.seen)
         http.router.fallback = None
         if config.manages_membership:
+            assert needs is not None, "these flags turn on automatic maintenance"
             node, names = driver.node, joining.listed_members(config)
-            self.admission = Admission(
-                node, parts.raft, self.exchange, services.maintenance, verify_files, self._log, names
-            )
+            self.admission = Admission(node, parts.raft, self.exchange, needs, self._log, names)
             http.route("POST", JOIN_PATH, self.admission.answer)
         own = self.status()
         parts.peer_gate.is_stranger = self._is_stranger
@@ -719,7 +718,7 @@ class IntegrityChecks:
         node, began = self._running.node, self._time()
         try:
             if isinstance(action, states.HandOver):
-                await self._running.services.leader_transfer.move_leader(action.member_id)
+                await self._running.transport.leader_transfer.move_leader(action.member_id)
                 return
             if node.cluster.local is None or not node.cluster.local.client_urls:
                 raise NotAdmittedError("it has not yet received and applied the cluster's data")

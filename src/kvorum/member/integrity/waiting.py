@@ -10,8 +10,8 @@ from typing import Final, final
 
 from kvorum import ETCD_VERSION
 from kvorum.api.http.version_and_metrics import metrics_response
-from kvorum.member.integrity.report import STATUS_PATH, RepairReporter
 from kvorum.api.ports import Ports
+from kvorum.member.integrity.report import STATUS_PATH, RepairReporter
 from kvorum.net.http1.types import (
     NO_SNIFF,
     TEXT_PLAIN,

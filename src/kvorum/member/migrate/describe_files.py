@@ -1,8 +1,8 @@
 """Describes the data in a member's files without changing them, in a separate process.
 
 The database alone may lack the last writes, so the rest of the log is applied to a temporary copy. A running
-member uses this for the files that have replaced its own (``member/replaced_directory.py``). They may be
-damaged, which can crash their reader.
+member uses this for the files that have replaced its own (``member/integrity/replaced_directory.py``). They
+may be damaged, which can crash their reader.
 """
 
 import shutil

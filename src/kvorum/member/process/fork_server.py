@@ -24,6 +24,7 @@ from kvorum.member.process import clock_steps
 from kvorum.member.process.parent_exit import remove_at_end
 from kvorum.runtime import garbage
 from kvorum.runtime.system import kept_files
+lazy from kvorum.member.running import ON_BY_DEFAULT
 lazy from kvorum.runtime import failpoint
 
 LENGTH_BYTES: Final = 4
@@ -152,7 +153,7 @@ def serve(descriptor: int, directory: str) -> bool:
     garbage.own_process()
     with garbage.paused():  # imports leave little garbage
         kept_files.keep()  # once for all members, whose modules are those of this moment
-        for name in _LOADED:
+        for name in (*_LOADED, *ON_BY_DEFAULT):
             with suppress(ImportError):  # uvloop does not exist for every platform
                 importlib.import_module(name)
         garbage.freeze(None)

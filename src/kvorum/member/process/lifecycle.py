@@ -26,7 +26,7 @@ from kvorum.runtime.out_of_memory import has_ended_callback
 from kvorum.runtime.system.health_socket import answer_health_checks
 from kvorum.runtime.system.process_end import end_at, end_process
 from kvorum.runtime.system.systemd import notify_ready
-from kvorum.features.scrub.corruption import CorruptionError
+from kvorum.server.damage import CorruptionError
 from kvorum.state.auth.tokens import TokenOptionsError
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
@@ -145,15 +145,14 @@ async def _run(
 def _announce(member: Member, ready: Callable[[Config], None] | None) -> None:
     """Tell the supervisor, the caller or the user that the member serves clients."""
     notify_ready()
-    running = member.running
-    console = running.console_command or running.console_address
-    answer_health_checks(running.find_fault)
+    console = member.running.console
+    answer_health_checks(member.running.api.find_fault)
     if ready is not None:
         ready(member.config)
-    elif console and _may_print_text(member.config):
-        how = "with your client certificate" if running.console_command else "in a browser"
+    elif console and (where := console.command or console.address) and _may_print_text(member.config):
+        how = "with your client certificate" if console.command else "in a browser"
         with suppress(OSError):  # the address is easy to miss in the log
-            os.write(2, f"\nOpen the console {how}: {console}\n\n".encode())
+            os.write(2, f"\nOpen the console {how}: {where}\n\n".encode())
 
 
 async def _stop_to_rejoin(

@@ -1,1 +1,1 @@
-"""What a member serves on its ports: the APIs and their interceptors, the console, metrics and failpoints."""
+"""What the core of a member serves on its ports: etcd's v3 API, its metrics and failpoints."""

@@ -1,4 +1,4 @@
-"""Connects the member's counters to ``/metrics`` and the charts, and its state to the health endpoints."""
+"""Connects the member's counters to ``/metrics``, and its state to the health endpoints."""
 
 import asyncio
 import sys
@@ -14,7 +14,6 @@ from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.feature_gates import GATES, FeatureGates
 from kvorum.member.start.bootstrap import DiskMetrics, OpenedFiles
 from kvorum.net.grpc.call_counters import RpcCounters
-from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 from kvorum.runtime.system.build import COMMIT
 from kvorum.server.driver import Driver
 from kvorum.server.node import Node
@@ -132,6 +131,7 @@ def bind_links(metrics: Metrics, node: Node, peers: PeerTransport) -> None:
 
 
 def bind_metrics(
+    metrics: Metrics,
     driver: Driver,
     parts: OpenedFiles,
     observer: RpcCounters,
@@ -139,10 +139,9 @@ def bind_metrics(
     *,
     quota_bytes: int,
     features: FeatureGates,
-) -> Metrics:
-    """Bind every metric of a member to its source."""
+) -> None:
+    """Bind the metrics of the core to their sources."""
     node = driver.node
-    metrics = Metrics()
     bind = metrics.bind
     store = parts.store
     bind_process(metrics)
@@ -188,7 +187,6 @@ def bind_metrics(
         bind(f"etcd_grpc_proxy_{name}", lambda: 0)
     _bind_scrapes(metrics)
     _bind_memory(metrics, node, parts)
-    return metrics
 
 
 def _bind_versions(metrics: Metrics, node: Node) -> None:
@@ -355,33 +353,6 @@ def _bind_v2(metrics: Metrics, node: Node) -> None:
     metrics.bind("etcd_debugging_store_watch_requests_total", lambda: store.hub.requests_total)
     metrics.bind("etcd_debugging_store_watchers", lambda: store.hub.count)
     metrics.bind("etcd_debugging_store_writes_total", store.stats.writes)
-
-
-def take_sample(node: Node, disk: DiskMetrics, calls: RpcCounters) -> Sample:
-    """Return the metrics that the console draws."""
-    durations = node.times.requests.by_labels.items()
-
-    def started(*methods: str) -> int:
-        return sum(calls.methods[f"/etcdserverpb.KV/{method}"].started for method in methods)
-
-    def latency(*types: str) -> DurationCounts:
-        return _added([counted for (_, kind), counted in durations if kind in types])
-
-    return Sample(
-        reads=started("Range", "RangeStream"),
-        writes=started("Put", "DeleteRange", "Txn"),
-        read_latency=latency("Range"),
-        write_latency=latency("Put", "DeleteRange", "Txn", "ReadonlyTxn"),
-        fsync=_added([disk.fsync_seconds]),
-        size=node.store.backend.size,
-        size_in_use=node.store.backend.size_in_use,
-        watchers=node.watch_hub.watchers,
-    )
-
-
-def _added(histograms: Sequence[Histogram]) -> DurationCounts:
-    buckets = zip(*(one.counts for one in histograms), strict=True)
-    return DurationCounts(counts=list(map(sum, buckets)), total_seconds=sum(one.total for one in histograms))
 
 
 def _with_labels(counts: Mapping[Any, int]) -> Mapping[Labels, MetricValue]:

@@ -45,7 +45,7 @@ class FastForward:
         self._active_peers: Final = active_peers
         self._deadline = 0.0
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Check the connections repeatedly until there are some, or until the wait has ended."""
         ticks = self._config.election_ticks
         if len(self._node.cluster.members) == 1:

@@ -51,7 +51,7 @@ class ListedPeers:
         self._tasks: Final = Tasks(log)
         self._is_settled = False
 
-    async def begin(self) -> None:
+    async def start(self) -> None:
         """Begin to report problems. Raises ConfigError if the files belong to another cluster."""
         # Once a lone copy has elected itself, it has a history of its own, and self-repair makes it wait.
         if not self._node.cluster.others() and (strangers := await self._strangers()):

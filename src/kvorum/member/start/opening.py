@@ -5,7 +5,7 @@ import secrets
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Final, final
+from typing import Final, Protocol, final
 
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.config.settings import Config
@@ -29,12 +29,23 @@ from kvorum.telemetry.logging import Logger
 lazy from kvorum.member.start.listed_peers import check_name
 
 
+class Backups(Protocol):
+    """The archive, which may have the data of a cluster whose members have all lost theirs."""
+
+    async def obstacle_to_founding(self) -> str: ...
+    def has_joined(self) -> None: ...
+
+
 @final
 class Opening:
     """The way of one member to its files. ``ChecksHost`` describes ``fail`` and ``stop_as_removed``."""
 
     def __init__(
-        self, starting: StartingMember, fail: Callable[[BaseException], None], stop_as_removed: Callable[[], None]
+        self,
+        starting: StartingMember,
+        backups: Backups | None,
+        fail: Callable[[BaseException], None],
+        stop_as_removed: Callable[[], None],
     ) -> None:
         config, log, tls = starting.config, starting.log, starting.security.to_peers
         self.starting: Final = starting
@@ -42,7 +53,7 @@ class Opening:
         self._config: Final = config
         self._log: Final = log
         self._tasks: Final = Tasks(log)
-        self._archiving: Final = starting.archiving
+        self._backups: Final = backups
         idle_seconds = IDLE_CONNECTION_TIMEOUTS * config.election_timeout_ms / 1000
         self._client: Final = HttpClient(
             tls=tls, local_host=starting.local_host, idle_seconds=idle_seconds, keeps_dialing=True
@@ -92,8 +103,8 @@ class Opening:
         self.had_data = self.bootstrap.has_data
         if self.had_data:
             resolve_cluster.log_ignored(config, self._log)
-        if joined is not None and self._archiving is not None:
-            self._archiving.has_joined()
+        if joined is not None and self._backups is not None:
+            self._backups.has_joined()
         parts = self.bootstrap.begin(joined)
         if config.follows_peers:
             with ExitStack() as on_failure:
@@ -103,7 +114,7 @@ class Opening:
         return parts
 
     async def _archive_obstacle(self) -> str:
-        return "" if self._archiving is None else await self._archiving.obstacle_to_founding()
+        return "" if self._backups is None else await self._backups.obstacle_to_founding()
 
     def _stop_serving(self) -> None:
         self.end_waiting()

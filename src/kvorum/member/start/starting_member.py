@@ -1,23 +1,18 @@
 """The part of a member that exists before its files are open."""
 
-from functools import partial
 from typing import Final, final
 
 from kvorum import ETCD_VERSION, __version__
-from kvorum.features.rate_limits.limit_file import read_rules
-from kvorum.features.tracing.traces import Traces, open_traces
-from kvorum.base.duration import MILLISECOND, Duration
-from kvorum.config.settings import MILLION, Config
 from kvorum.api.ports import Ports, advertise_bound_ports
+from kvorum.base.duration import MILLISECOND, Duration
+from kvorum.config.settings import Config
 from kvorum.member.security import Security
-from kvorum.runtime.services import Services
-from kvorum.features.audit.feature import close_audit_log, open_audit_log
 from kvorum.member.start.advertised_urls import choose_local_address
 from kvorum.member.tokens import Tokens
+from kvorum.runtime.services import Services
 from kvorum.runtime.system.build import COMMIT
 from kvorum.storage.wal import segments
 from kvorum.telemetry.logging import Logger
-lazy from kvorum.features.archive.feature import Archiving
 lazy from kvorum.member.process.mlock import lock_memory
 
 
@@ -31,25 +26,9 @@ class StartingMember:
         self.ports: Final = ports
         if config.memory_mlock:
             lock_memory()
-        self.traces: Traces | None = None
-        if config.enable_distributed_tracing:
-            self.traces = open_traces(
-                config.distributed_tracing_address,
-                config.distributed_tracing_service_name,
-                config.distributed_tracing_instance_id,
-                config.distributed_tracing_sampling_rate / MILLION,
-            )
-            services.add("tracing", stop=self.traces.close)
-        self.rate_limits: Final = read_rules(config.rate_limits) if config.rate_limits else {}
-        self.archiving = None
-        if config.archive_url:
-            self.archiving = Archiving(config)
-        self.audit: Final = open_audit_log(config, log)
-        if self.audit is not None:  # before the ports, so that it is closed after the last call
-            services.add("audit log", stop=partial(close_audit_log, self.audit))
         self.security: Final = Security(config, log)
         services.add("listeners", stop=ports.close)
-        ports.bind(self.security)
+        ports.bind(self.security.clients, self.security.peers, self.security.scrapers)
         self.config: Final = advertise_bound_ports(config, ports.peer_urls, ports.client_urls)
         self._log_startup_config(self.config)
         self.local_host: Final = choose_local_address(self.config, log)

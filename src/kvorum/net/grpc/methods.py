@@ -67,9 +67,9 @@ class MethodTable:
         self.services: set[str] = set()
 
     def intercept(self, interceptors: Interceptors) -> None:
-        """Set the interceptors of all methods."""
-        assert not self._chains, "a method that is registered already would lack them"
+        """Set the interceptors of all methods, present and future. Call this before the first request."""
         self._interceptors = interceptors
+        self._chains = {path: interceptors.of_method(path, path in self._streams) for path in self._chains}
 
     def add(self, path: str, unary: UnaryHandler | None, stream: StreamHandler | None, kind: str) -> None:
         """Register "/service/method" with one of the two handlers."""

@@ -2,8 +2,8 @@
 
 A connection normally runs each request as soon as it has parsed it, which is cheapest. Under overload, its
 bytes can therefore wait for seconds, and a renewal or a probe among them would wait as long. So a connection
-whose input is overdue *reads ahead*: it parses the requests, runs the vital ones (``net/priority_calls.py``), and
-queues the others for its next turns. Parsing costs a fraction of running, so it keeps up.
+whose input is overdue *reads ahead*: it parses the requests, runs the vital ones (``net/priority_calls.py``),
+and queues the others for its next turns. Parsing costs a fraction of running, so it keeps up.
 """
 
 from collections import OrderedDict

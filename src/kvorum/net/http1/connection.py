@@ -25,8 +25,8 @@ from kvorum.net.http1.output import OutputBuffer
 from kvorum.net.http1.parser import BodyReader, RequestParser
 from kvorum.net.http1.types import ExtraInfo, HttpRequest, HttpResponse
 from kvorum.net.http1.uncompiled import close_after
-from kvorum.net.sockets import end_sending
 from kvorum.net.priority_calls import ALL_HTTP, LOGIN_HTTP
+from kvorum.net.sockets import end_sending
 from kvorum.runtime import scheduler
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import paced

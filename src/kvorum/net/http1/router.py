@@ -65,16 +65,22 @@ class Router:
         self._longest = 0
         """The length of the longest prefix."""
         self._aliases: dict[str, str] = {}
-        self.interceptors: Interceptors | None = None
-        """They apply to the routes that are added afterwards."""
+        self._interceptors: Interceptors | None = None
         self.fallback: Callable[[HttpRequest], HttpResponse] | None = None
         """Answers instead of 404 while the server's routes are not registered yet."""
+
+    def intercept(self, interceptors: Interceptors) -> None:
+        """Set the interceptors of all routes, present and future."""
+        self._interceptors = interceptors
+        for path, entry in self._exact.items():
+            for route in entry.by_method.values():
+                route.chain = interceptors.of_route(path)
 
     def add(self, methods: str | Iterable[str], path: str, route: Route) -> None:
         """Register a route; see `HttpServer.route`."""
         assert path.startswith("/"), path
-        if self.interceptors is not None:
-            route.chain = self.interceptors.of_route(path)
+        if self._interceptors is not None:
+            route.chain = self._interceptors.of_route(path)
         entry = self._exact.setdefault(path, _Path())
         for method in (methods,) if isinstance(methods, str) else methods:
             assert method not in entry.by_method, f"{method} {path} is taken"

@@ -30,8 +30,8 @@ from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.router import Handler, Route, Router
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.http1.uncompiled import ServedConnection
-from kvorum.net.sockets import wait_or_abort
 from kvorum.net.priority_calls import VITAL_HTTP
+from kvorum.net.sockets import wait_or_abort
 from kvorum.runtime.memory import ConnectionPool, MemoryBudget, Pool
 from kvorum.telemetry.logging import Logger
 

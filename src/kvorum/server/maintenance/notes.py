@@ -5,13 +5,16 @@ Notes only decide whether and when a task acts. Raft's safety never depends on t
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from typing import Final, final
 
 from kvorum.base.go_json import json_text
 from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.forward import PeerHttpClient
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
+from kvorum.server.node import Node
 
 PATH: Final = "/members/care"
 
@@ -32,6 +35,19 @@ class Note:
     def encode(self) -> bytes:
         """Return the note as JSON."""
         return json_text(asdict(self)).encode()
+
+
+def serve_note(http: HttpServer, node: Node, priority: Callable[[], int], *, stays_learner: bool) -> None:
+    """Serve this member's note. ``stays_learner`` is an explicit ``--auto-promote-learners=false``."""
+
+    def answer(_request: HttpRequest) -> HttpResponse:
+        now, position = node.timers.time(), node.position
+        former = tuple((leader, round((now - at) * 1000)) for leader, at in position.former_leaders)
+        is_defragmenting = node.background_jobs.defragmenter.is_running
+        note = Note(position.member_id, priority(), is_defragmenting, stays_learner, former)
+        return HttpResponse(200, note.encode(), (APPLICATION_JSON,))
+
+    http.route("GET", PATH, answer)
 
 
 def decode(body: bytes) -> Note:

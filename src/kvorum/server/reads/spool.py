@@ -53,10 +53,14 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.pieces import Keep, Piece
 from kvorum.errors import DATA_LOSS, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.runtime.memory import MemoryBudget
+from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.system.disk_space import disk_space
+from kvorum.runtime.tasks import checkpoint
+from kvorum.runtime.timers import Timers, next_period
 from kvorum.storage.own_directory import is_replaced
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problems import Problems
 
 _BLOCK_BYTES: Final = 64 * 1024
 _ALWAYS_KEPT_BYTES: Final = 64 * 1024
@@ -74,6 +78,9 @@ _DISK_AVOIDED_SECONDS: Final = 60.0
 _MEMORY_SHARE: Final = 0.75
 """How far blocks in memory may fill the pool of responses. The rest is for watch events and small calls."""
 _DISK_IS_LOW: Final = "the member's disk is nearly full"
+_BUSY_SECONDS: Final = 0.1
+"""How often a spool that is in use looks at the disk, which writes can fill within a second."""
+_IDLE_SECONDS: Final = 1.0
 
 
 class NoRoomYetError(EtcdError):
@@ -547,3 +554,18 @@ class _SpooledPiece:
     def __del__(self) -> None:
         if self._blocks:
             self._spool.free(self._response, self._blocks)
+
+
+async def keep_small(spool: Spool, timers: Timers, problems: Problems) -> None:
+    """Return the space of a spool's file to the disk, and report its failures, until this is cancelled."""
+    failure = ""
+    problems.poll("response-space", lambda: spool.failure)
+    problems.poll("response-space", lambda: failure)
+    while True:
+        await next_period(_BUSY_SECONDS if spool.file_bytes else _IDLE_SECONDS)
+        try:
+            while spool.return_space():
+                await checkpoint(scheduler_of(timers).long, spool)
+            failure = ""
+        except OSError as error:
+            failure = f"cannot shrink the temporary file: {error.strerror}"

@@ -103,7 +103,7 @@ class TreeAgreement:
         self._members_seen = self._unused_at = -1
         self._retry_at, self._retry_seconds = 0.0, _RETRY_SECONDS
 
-    def begin(self, http: HttpServer) -> None:
+    def start(self, http: HttpServer) -> None:
         """Answer the other members, and begin to compare."""
         http.route("POST", PATH, self._answer, max_body_bytes=limits.PEER_PROBE_BYTES, long_poll=True)
         self._node.problems.clear("v2-differs")

@@ -1,5 +1,20 @@
 """Functions for paths of the tree."""
 
+import posixpath
+from typing import Final
+
+PREFIX: Final = "/v2/keys"
+STORE_PREFIX: Final = "/1"
+"""The directory of the clients' keys in the store (etcd ``StoreKeysPrefix``)."""
+
+
+def store_path(path: str) -> str:
+    """Return the store's path for a URL's path (Go ``path.Join``): with another prefix and no final slash."""
+    key = path[len(PREFIX) :]
+    if "//" in key or "/." in key:
+        key = posixpath.normpath("/" + key.lstrip("/"))
+    return STORE_PREFIX + key.rstrip("/")
+
 
 def clean(path: str) -> str:
     """Return an absolute path without empty, ``.`` and ``..`` parts (Go ``path.Clean``)."""

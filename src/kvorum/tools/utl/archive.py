@@ -11,19 +11,19 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple, final
 
+from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.base.steps import finish
+from kvorum.base.utc import time_text
 from kvorum.features.archive.catalogue import ArchivedTimeline, Target, choose, read_timelines
 from kvorum.features.archive.encryption import Identities
 from kvorum.features.archive.errors import ArchiveError
 from kvorum.features.archive.names import Position, cluster_of
 from kvorum.features.archive.restore import moments, replay
 from kvorum.features.archive.restore.verify import Verified, verify
-from kvorum.server.checks.state_hash import hash_state
-from kvorum.base.limits import INITIAL_MAP_BYTES
-from kvorum.base.steps import finish
-from kvorum.base.utc import time_text
 from kvorum.member.migrate import old_members
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.system.file_sync import sync_file, sync_path
+from kvorum.server.checks.state_hash import hash_state
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.lmdb.files import CommittedReader

@@ -2,11 +2,11 @@
 
 from typing import NamedTuple
 
+from kvorum.base.utc import time_text
 from kvorum.features.archive.catalogue import ArchivedTimeline
 from kvorum.features.archive.errors import ArchiveError
 from kvorum.features.archive.restore.drill import Comparison, Drill, drill
 from kvorum.server.checks.state_hash import V2_KEYS
-from kvorum.base.utc import time_text
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.utl.backup import warn
 

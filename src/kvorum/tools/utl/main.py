@@ -14,12 +14,12 @@ from time import time_ns
 from typing import Any, Final
 
 from kvorum import ETCD_VERSION, __version__
-from kvorum.features.archive.errors import ArchiveError
 from kvorum.base.go_json import json_text
 from kvorum.base.golang import human_bytes
 from kvorum.base.presence import exists, is_dir
 from kvorum.base.urls import parse_urls
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
+from kvorum.features.archive.errors import ArchiveError
 from kvorum.member.migrate.member_folders import TakeoverError
 from kvorum.member.migrate.new_cluster import BumpError
 from kvorum.runtime.system.platforms import AddressSpaceError, require_64_bits

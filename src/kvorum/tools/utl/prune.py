@@ -6,12 +6,12 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from kvorum.base.duration import parse_duration
+from kvorum.config.flags import BOOL, DURATION, LIST, Flag
 from kvorum.features.archive import pruning
 from kvorum.features.archive.catalogue import ArchivedTimeline, read_timelines, split_url
 from kvorum.features.archive.errors import ArchiveError
 from kvorum.features.archive.pruning import Pruning
-from kvorum.base.duration import parse_duration
-from kvorum.config.flags import BOOL, DURATION, LIST, Flag
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
 from kvorum.tools.cli.terminal import ProgressLine, coloured
 from kvorum.tools.utl.archive import timeline_json

@@ -9,14 +9,14 @@ from typing import Final
 
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_requests
-from kvorum.features.locks.local_client import LocalClient
-from kvorum.features.locks.queues import Queues
-from kvorum.features.archive.restore import moments
-from kvorum.features.archive.retention import Retention
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
 from kvorum.cluster.remote_lease_renewal import RemoteLessor
 from kvorum.cluster.request_ids import RequestIdGenerator
+from kvorum.features.archive.restore import moments
+from kvorum.features.archive.retention import Retention
+from kvorum.features.locks.local_client import LocalClient
+from kvorum.features.locks.queues import Queues
 from kvorum.member.migrate import force_new_cluster
 from kvorum.net.http1.client import HttpClient
 from kvorum.raft.core import Raft
@@ -385,7 +385,7 @@ _OWN_BUGS: Final = {
     ),
     "callback-ends-member": _bug(
         "an exception in the callback of a request ends the member",
-        tuple((each, "call_back", bug_patches.call_back_unguarded) for each in (propose, reads, reconfigure)),
+        tuple((each, "call_back", bug_patches.call_back_unguarded) for each in (proposals, reads, reconfigure)),
         ("program",), 5, _UNUSUAL,
     ),
     "surrogate-ends-member": _bug(

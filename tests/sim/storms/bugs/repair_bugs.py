@@ -3,16 +3,16 @@
 from functools import partial
 from typing import Any, Final
 
+from kvorum.features.maintenance.removal import RemoveUnreachable
 from kvorum.member.integrity import plan_empty, planner
 from kvorum.member.integrity.evidence import Evidence
 from kvorum.member.integrity.monitor import Monitor
 from kvorum.member.integrity.records import MemberRecords
+from kvorum.member.integrity.self_repair import admission_planner
+from kvorum.member.integrity.self_repair.set_aside import SetAside
 from kvorum.member.integrity.shell import IntegrityChecks
 from kvorum.member.integrity.status import Promise
-from kvorum.member.self_repair import admission_planner
-from kvorum.member.self_repair.set_aside import SetAside
 from kvorum.raft.rawnode import RawNode
-from kvorum.features.maintenance.removal import RemoveUnreachable
 from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import do_nothing
 from tests.sim.storms.bugs import repair_patches as patches

@@ -4,9 +4,9 @@ import os
 from collections.abc import Sequence
 from typing import Final
 
+from kvorum.features.scrub import file_process as scrub_files
 from kvorum.runtime.helpers import child
 from kvorum.sim.platform.programs import PROGRAMS, Programs, readable
-from kvorum.features.scrub import file_process as scrub_files
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
 
 

@@ -6,8 +6,8 @@ from contextlib import closing
 
 import pytest
 
-from kvorum.runtime.helpers.child import DATABASE_REPLACED
 from kvorum.features.scrub import file_process as scrub_files
+from kvorum.runtime.helpers.child import DATABASE_REPLACED
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError, fault_in
 from kvorum.storage.mvcc.file_format import FORMAT_KEY
 from kvorum.storage.mvcc.keyvalue import encode, encode_key

@@ -10,10 +10,10 @@ from tempfile import TemporaryFile
 from google.protobuf import json_format
 from hpack import Encoder
 
-from kvorum.features.gateway import from_json, to_json
-from kvorum.features.v2.key_request import parse_key_request
 from kvorum.base.steps import finish
 from kvorum.cluster.peer import codec as peer
+from kvorum.features.gateway import from_json, to_json
+from kvorum.features.v2.key_request import parse_key_request
 from kvorum.net.grpc import messages
 from kvorum.net.http1 import forms
 from kvorum.net.http1.parser import RequestParser

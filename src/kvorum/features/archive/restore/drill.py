@@ -7,16 +7,16 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from kvorum.base.golang import human_bytes
+from kvorum.base.steps import finish
 from kvorum.features.archive import hashes, names, snapshots
 from kvorum.features.archive.catalogue import ArchivedTimeline, Span, Target
 from kvorum.features.archive.errors import ArchiveError
 from kvorum.features.archive.names import FullSnapshot, Position
 from kvorum.features.archive.restore import replay
 from kvorum.features.archive.restore.replay import BeginStep, Inspection, Restored
-from kvorum.server.checks.state_hash import StateHash, hash_state
-from kvorum.base.golang import human_bytes
-from kvorum.base.steps import finish
 from kvorum.runtime.system.disk_space import disk_space
+from kvorum.server.checks.state_hash import StateHash, hash_state
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.bbolt_format import BboltError

@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from typing import Final, NamedTuple, final
 
+from kvorum.base.limits import CLOCK_LEAP_MS, CLOCK_SETTLE_SECONDS
+from kvorum.base.time_search import PlacedStep, answers_at, choice_text, step_text
+from kvorum.base.utc import both_zones, time_text
 from kvorum.features.archive.batches import batches_in
 from kvorum.features.archive.catalogue import ArchivedTimeline, Span, Target
 from kvorum.features.archive.errors import ArchiveError, DamagedError, EncryptedError
 from kvorum.features.archive.names import ChangesFile, clock_steps_in
 from kvorum.features.archive.restore.replay import read_ahead
-from kvorum.base.limits import CLOCK_LEAP_MS, CLOCK_SETTLE_SECONDS
-from kvorum.base.time_search import PlacedStep, answers_at, choice_text, step_text
-from kvorum.base.utc import both_zones, time_text
 from kvorum.server import requests
 
 _FILES_AROUND: Final = 8

@@ -12,13 +12,13 @@ from contextlib import AbstractContextManager, closing
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
+from kvorum.base.golang import human_bytes
 from kvorum.features.archive import snapshots
 from kvorum.features.archive.batches import AppliedBatch, batches_in
 from kvorum.features.archive.catalogue import Span, Target, changes_after
 from kvorum.features.archive.errors import ArchiveError, DamagedError
 from kvorum.features.archive.files import TimelineFiles
 from kvorum.features.archive.names import ChangesFile, FullSnapshot, Position
-from kvorum.base.golang import human_bytes
 from kvorum.raft.types import Entry
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.replay import Replica

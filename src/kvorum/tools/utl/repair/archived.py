@@ -1,9 +1,9 @@
 """The part of an archive that is provably the history of a member.
 
 The cluster ID proves nothing, because a restored cluster and one that has started empty may have the same. A
-mark does: it identifies an entry and all entries before it (``features/archive/names.py``). A timeline counts if the
-member's log has one of its marks, or if the member's note of its last upload names it. It counts only up to
-the last shared mark if the log contradicts a later one.
+mark does: it identifies an entry and all entries before it (``features/archive/names.py``). A timeline counts
+if the member's log has one of its marks, or if the member's note of its last upload names it. It counts only
+up to the last shared mark if the log contradicts a later one.
 """
 
 from collections.abc import Iterator, Sequence

@@ -13,11 +13,11 @@ from typing import Final, final
 
 from google.protobuf.message import DecodeError
 
-from kvorum.features.archive.names import cluster_of
 from kvorum.base.presence import exists, is_file
 from kvorum.base.procedures import repair_files, replace_member
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import promoting
+from kvorum.features.archive.names import cluster_of
 from kvorum.member.migrate.force_new_cluster import configuration_after
 from kvorum.member.migrate.member_folders import MemberFolders, creating
 from kvorum.member.migrate.new_cluster import skip_revisions

@@ -10,25 +10,24 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final, final
+from typing import Final, NamedTuple, Protocol, final
 
 from kvorum import errors
-from kvorum.cluster.conf_changes import Change
+from kvorum.cluster.conf_changes import Change, MemberInfo
 from kvorum.cluster.reconfigure import parse_peer_urls
 from kvorum.errors import EtcdError
 from kvorum.member.integrity.exchange import StatusExchange
-from kvorum.member.integrity.status import Admitted, JoinRequest, PeerStatus
-from kvorum.member.self_repair.admission_planner import (
+from kvorum.member.integrity.self_repair.admission_planner import (
     JoinRefusedError,
     LeaderView,
     UnverifiedError,
     next_change,
 )
+from kvorum.member.integrity.status import Admitted, JoinRequest, PeerStatus
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime import failpoint
 from kvorum.runtime.tasks import Tasks
-from kvorum.features.maintenance.runner import AutomaticMaintenance
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger, hex_id
 
@@ -37,8 +36,21 @@ _RESERVED_CHECKS: Final = 15
 _VERIFIED_CHECKS: Final = 15
 """Election timeouts for which the result of a verification of the leader's files counts."""
 
-type VerifyFiles = Callable[[], Awaitable[str]]
-"""Reads all files of the member, and returns why they may not be a good copy, or an empty text."""
+
+class Absences(Protocol):
+    """What the leader hears of each member, counted in election timeouts."""
+
+    def hears(self, member_id: int) -> bool: ...
+    def checks_without(self, member_id: int) -> int: ...
+
+
+class AdmissionNeeds(NamedTuple):
+    """What a leader needs of automatic maintenance and of the scrubber in order to admit members."""
+
+    absences: Absences
+    promote: Callable[[MemberInfo, str], Awaitable[None]]
+    verify_files: Callable[[], Awaitable[str]]
+    """Reads all files of the member, and returns why they may not be a good copy, or an empty text."""
 
 
 def _refusal(text: str) -> EtcdError:
@@ -54,8 +66,7 @@ class Admission:
         node: Node,
         raft: RawNode,
         exchange: StatusExchange,
-        maintenance: AutomaticMaintenance,
-        verify_files: VerifyFiles,
+        needs: AdmissionNeeds,
         log: Logger,
         listed: Iterable[str],
     ) -> None:
@@ -63,9 +74,7 @@ class Admission:
         self._cluster: Final = node.cluster
         self._raft: Final = raft
         self._exchange: Final = exchange
-        self._absences: Final = maintenance.removal
-        self._learners: Final = maintenance.learners
-        self._verify_files: Final = verify_files
+        self._absences, self._promote, self._verify_files = needs
         self._log: Final = log
         self._one_at_a_time: Final = asyncio.Lock()
         self._reserved = "", -math.inf
@@ -115,7 +124,7 @@ class Admission:
         if known is None:
             await self._replace(request)
         elif known.is_learner and request.is_caught_up:
-            await self._learners.promote(known, "it has joined and caught up")
+            await self._promote(known, "it has joined and caught up")
             self.steps_total["promote"] += 1
 
     async def _take_over(self) -> None:

@@ -14,12 +14,12 @@ from contextlib import AsyncExitStack, closing, suppress
 from tempfile import TemporaryDirectory
 from typing import Final, NamedTuple, final
 
+from kvorum.api.ports import Ports
 from kvorum.base.golang import human_bytes
 from kvorum.config.settings import Config
-from kvorum.member.deleted_files import DeletedFiles
+from kvorum.member.integrity.deleted_files import DeletedFiles
 from kvorum.member.integrity.waiting import Waiting
 from kvorum.member.migrate.describe_files import describe_store
-from kvorum.api.ports import Ports
 from kvorum.member.start.opening import Opening
 from kvorum.net.sockets import ListenError
 from kvorum.runtime.helpers import process
@@ -202,7 +202,7 @@ async def wait_until_back(directory: OwnDirectory, stopped: Opening) -> None:
         stopped.expiry.start()
         stack.callback(stopped.expiry.stop)
         try:
-            ports.bind(starting.security)
+            ports.bind(starting.security.clients, starting.security.peers, starting.security.scrapers)
         except ListenError as error:
             starting.log.warn("cannot answer probes while the member waits", error=error)
         else:

@@ -1,0 +1,1 @@
+"""Traces for OpenTelemetry (``--enable-distributed-tracing``)."""
