@@ -17,7 +17,11 @@ from tests.support.memory import FIXED_BUDGET
 from tests.support.ports import free_port
 
 SECONDS = WRITES = 20
-JOBS = ("archive", "member", "features/maintenance", "server/near_quota", "server/observe")
+JOBS = (
+    "member",
+    "server/observe",
+    *(f"features/{name}" for name in ("archive", "compaction", "maintenance", "scrub")),
+)
 FOLDERS = (*(f"/kvorum/{job}/" for job in JOBS), "/pathlib", "/dataclasses.py", "/enum.py")
 
 

@@ -39,10 +39,14 @@ CORES: Final = (
         IO | TIME_AND_CHANCE,
         "the protocol is a sans-IO core",
     ),
-    Core(("features/archive/planner", "features/archive/retention"), IO | TIME_AND_CHANCE, "the decisions are a pure function"),
+    Core(
+        ("features/archive/planner", "features/archive/retention"),
+        IO | TIME_AND_CHANCE,
+        "the decisions are a pure function",
+    ),
     Core(
         tuple(
-            f"member/{name}.py" if "/" in name else f"member/integrity/{name}.py"
+            f"member/integrity/{name}.py"
             for name in (
                 *("history", "status", "comparison", "evidence", "advice", "states", "founding"),
                 *("planner", "plan_empty", "plan_start", "plan_running", "self_repair/admission_planner"),
@@ -57,7 +61,11 @@ CORES: Final = (
         frozenset({"asyncio", "socket", "ssl", "http", "subprocess", "uvloop"}) | TIME_AND_CHANCE,
         "storage never waits, and time is an argument",
     ),
-    Core(("api/",), frozenset({"lmdb", "socket", "os", "random"}), "the API only calls the member"),
+    Core(
+        ("api/", "features/gateway/", "features/locks/", "features/v2/"),
+        frozenset({"lmdb", "socket", "os", "random"}),
+        "the API only calls the member",
+    ),
 )  # fmt: skip
 
 
@@ -91,7 +99,7 @@ ONLY_IN: Final = (
     ),
     OnlyIn(
         r"\b(?:node|reader|quota)\.store\b",
-        ("server/", "member/", "sim/"),
+        ("server/", "member/", "features/", "sim/"),
         "the API calls the member, not its store",
     ),
     OnlyIn(

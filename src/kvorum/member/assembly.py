@@ -56,7 +56,7 @@ from kvorum.telemetry.problems import Problems
 
 @final
 @dataclass(frozen=True, kw_only=True)
-class Surroundings:
+class NodeEnvironment:
     """All that differs between a real member and a simulated one."""
 
     timers: Timers
@@ -82,7 +82,7 @@ class Surroundings:
 
 
 def assemble(
-    config: Config, opened: OpenedFiles, options: NodeOptions, host: Surroundings, log: Logger
+    config: Config, opened: OpenedFiles, options: NodeOptions, host: NodeEnvironment, log: Logger
 ) -> Driver:
     """Return the driver of a new node, which has not started yet."""
     parts = NodeBuilder(config, opened, options, host, log)
@@ -105,7 +105,7 @@ class NodeBuilder:
     """Creates the parts, each after those that it uses."""
 
     def __init__(
-        self, config: Config, opened: OpenedFiles, options: NodeOptions, host: Surroundings, log: Logger
+        self, config: Config, opened: OpenedFiles, options: NodeOptions, host: NodeEnvironment, log: Logger
     ) -> None:
         self._options, self._host, self._log = options, host, log
         self._raft, self._store, self._cluster = opened.raft, opened.store, opened.cluster

@@ -117,7 +117,7 @@ class RunningMember:
         audit = early.audit.install(host) if early.audit else None
         is_refresh = v2.is_refresh if host.config.enable_v2 else None
         limiter = early.rate_limits.install(host, is_refresh) if early.rate_limits else None
-        sources = diagnostics.Sources(
+        sources = diagnostics.CheckupSources(
             expiry=core.opening.expiry,
             integrity=core.opening.report,
             writer=core.writer,

@@ -13,7 +13,7 @@ from kvorum.base import limits
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
-from kvorum.member.assembly import Surroundings, assemble
+from kvorum.member.assembly import NodeEnvironment, assemble
 from kvorum.member.integrity.deleted_files import DeletedFiles
 from kvorum.member.integrity.self_repair.admission import AdmissionNeeds
 from kvorum.member.peer_connections import MemberTransport
@@ -67,7 +67,7 @@ class RunningNode:
         transport = MemberTransport(config, tls, files, open_store, log, local_host=local, refusals=refusals)
         self.transport: Final = transport
         transport.callbacks.source.deleted_files = self.deleted_files.find
-        host = Surroundings(
+        host = NodeEnvironment(
             timers=loop,
             call_soon=loop.call_soon,
             wal=files.wal,

@@ -13,7 +13,7 @@ from typing import Final, final
 
 from kvorum.config.settings import Config
 from kvorum.errors import ERR_STOPPED
-from kvorum.member.assembly import Surroundings, assemble
+from kvorum.member.assembly import NodeEnvironment, assemble
 from kvorum.member.start.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, OpenedFiles
 from kvorum.net.http1.server import HttpServer, timed_server
 from kvorum.net.priority_calls import ALL_HTTP
@@ -240,7 +240,7 @@ class SimulatedMember:
         )
         background = SimulatedThread(self.machine, process, self.fail)
         ids = ObservedIds(cluster.dice.getrandbits(63), cluster.oracle.assign_id)
-        host = Surroundings(
+        host = NodeEnvironment(
             timers=process,
             call_soon=process.call_soon,
             wal=wal,

@@ -7,10 +7,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from kvorum.features.maintenance.runner import AutomaticMaintenance
 
 from kvorum.base import limits
 from kvorum.cluster import conf_changes
+from kvorum.features.maintenance.feature import AutomaticMaintenance
 from kvorum.proto.rpc_pb2 import AlarmRequest, CompactionRequest, DeleteRangeRequest, PutRequest
 from kvorum.server.maintenance import notes
 from kvorum.sim.cluster import SimulatedCluster

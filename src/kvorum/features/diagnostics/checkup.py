@@ -36,7 +36,7 @@ _OTHER_TABLES: Final = {
 """For each kind of data besides keys: the tables with its records, and further tables that it needs."""
 
 
-class Integrity(Protocol):
+class IntegrityReport(Protocol):
     """The checks of whether the member trusts its data."""
 
     async def status(self, *, is_root: bool) -> pb.RepairStatus: ...
@@ -45,11 +45,11 @@ class Integrity(Protocol):
 
 @final
 @dataclass(frozen=True, kw_only=True)
-class Sources:
+class CheckupSources:
     """The parts of a member that only a checkup asks."""
 
     expiry: ExpiryMonitor
-    integrity: Integrity
+    integrity: IntegrityReport
     writer: WalWriter
     syncs: SlowSyncs
     features: Sequence[Callable[[pb.VitalsResponse], None]]
@@ -60,7 +60,7 @@ class Sources:
 class CheckupService:
     """The handler. Each user gets the numbers. Only root gets files, names and addresses."""
 
-    def __init__(self, host: Host, sources: Sources, work: FailedWorkReporter) -> None:
+    def __init__(self, host: Host, sources: CheckupSources, work: FailedWorkReporter) -> None:
         self._config: Final = host.config
         self._node: Final = host.node
         self._gate: Final = host.v3.gate

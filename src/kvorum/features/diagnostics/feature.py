@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
-from kvorum.features.diagnostics.checkup import CheckupService, Sources
+from kvorum.features.diagnostics.checkup import CheckupService, CheckupSources
 from kvorum.features.diagnostics.failed_work import FailedWorkReporter
 from kvorum.features.diagnostics.load_counter import Limiter, LoadCounter
 from kvorum.features.diagnostics.load_service import LoadService
@@ -13,10 +13,10 @@ from kvorum.features.diagnostics.slow_calls import SlowCalls
 from kvorum.features.host import Host
 from kvorum.net.calls import Caller
 
-__all__ = ["Observers", "Sources", "install"]
+__all__ = ["CallObservers", "CheckupSources", "install"]
 
 
-class Observers(NamedTuple):
+class CallObservers(NamedTuple):
     """The interceptors. ``load`` also refuses the calls that are beyond a rate limit."""
 
     outcomes: WorkOutcomes
@@ -25,8 +25,11 @@ class Observers(NamedTuple):
 
 
 def install(
-    host: Host, sources: Sources, limiter: Limiter | None, on_limited: Callable[[Caller, str], None] | None
-) -> Observers:
+    host: Host,
+    sources: CheckupSources,
+    limiter: Limiter | None,
+    on_limited: Callable[[Caller, str], None] | None,
+) -> CallObservers:
     """Serve the diagnostics. ``on_limited`` learns of the clients and methods that ``limiter`` refuses."""
     node, ports, gate, clock = host.node, host.ports, host.v3.gate, host.node.timers.time
     callers, requests, meter = host.calls
@@ -45,7 +48,7 @@ def install(
     TimingService(slow_calls, host.revision_clock).install(ports.grpc)
     VersionsService(gate=gate, reader=node.reader).install(ports.grpc)
     SpaceService(gate=gate, reader=node.reader, streams=host.v3.streams).install(ports.grpc)
-    return Observers(outcomes, counter, slow_calls)
+    return CallObservers(outcomes, counter, slow_calls)
 
 
 def _slow_calls(host: Host) -> SlowCalls:

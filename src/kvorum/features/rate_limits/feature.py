@@ -9,7 +9,7 @@ from kvorum.config.settings import Config, ConfigError
 from kvorum.features.host import Host
 from kvorum.features.rate_limits.budgets import Budgets
 from kvorum.features.rate_limits.limit_file import Rules, read_rules
-from kvorum.features.rate_limits.limiter import RateLimiter
+from kvorum.features.rate_limits.limiter import CallLimiter
 from kvorum.net.http1.types import HttpRequest
 from kvorum.runtime.system.changing_files import TLS_FILES_CHECK_SECONDS, FileSource
 from kvorum.telemetry.logging import Logger
@@ -23,7 +23,7 @@ class RateLimits:
     def __init__(self, config: Config) -> None:
         self._rules: Final = read_rules(config.rate_limits)
 
-    def install(self, host: Host, is_v2_refresh: Callable[[HttpRequest], bool] | None) -> RateLimiter:
+    def install(self, host: Host, is_v2_refresh: Callable[[HttpRequest], bool] | None) -> CallLimiter:
         """Return the limiter. It follows the changes of the file."""
         path, budgets = host.config.rate_limits, Budgets(host.node.timers.time)
 
@@ -37,7 +37,7 @@ class RateLimits:
         host.services.add_task("rate limits", follow)
         refused = budgets.refused
         host.metrics.bind("kvorum_rate_limited_requests_total", lambda: {(k,): n for k, n in refused.items()})
-        return RateLimiter(budgets, host.calls.callers, is_v2_refresh or (lambda _: False))
+        return CallLimiter(budgets, host.calls.callers, is_v2_refresh or (lambda _: False))
 
 
 async def _follow_file(

@@ -19,7 +19,7 @@ _EVENT_STREAMS: Final = frozenset({_WATCH, "/v3electionpb.Election/Observe"})
 
 
 @final
-class RateLimiter:
+class CallLimiter:
     """Sets ``is_charged`` of each admitted call whose responses count, too."""
 
     def __init__(

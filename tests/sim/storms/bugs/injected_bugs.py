@@ -385,7 +385,7 @@ _OWN_BUGS: Final = {
     ),
     "callback-ends-member": _bug(
         "an exception in the callback of a request ends the member",
-        tuple((each, "call_back", bug_patches.call_back_unguarded) for each in (proposals, reads, reconfigure)),
+        tuple((one, "call_back", bug_patches.call_back_unguarded) for one in (proposals, reads, reconfigure)),
         ("program",), 5, _UNUSUAL,
     ),
     "surrogate-ends-member": _bug(

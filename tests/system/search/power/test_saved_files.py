@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.proto import rpc_pb2 as pb
-from tests.archive.support import archiving, metric, wait_archived
+from tests.features.archive.support import archiving, metric, wait_archived
 from tests.support import process
 from tests.support.client import Client
 from tests.support.cluster import forming

@@ -1,1 +1,1 @@
-"""What runs around each handler of the v3 API. ``member/serving/interceptors.py`` has the order."""
+"""What runs around each handler of the v3 API. ``member/running.py`` has the order."""
