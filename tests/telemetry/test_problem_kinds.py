@@ -10,7 +10,7 @@ from kvorum.telemetry.problem_kinds import KINDS
 from tests.system.docs.pages import ROOT, page
 
 SOURCE = ROOT / "src" / "kvorum"
-REPORTS = re.compile(r"problems\.(?:report|update|clear)\(\s*(\"[\w-]+\"|[A-Z_]+\b)?")
+REPORTS = re.compile(r"problems\.(?:report|update|clear|poll)\(\s*(\"[\w-]+\"|[A-Z_]+\b)?")
 
 
 def modules(pattern="**/*.py"):
