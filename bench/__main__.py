@@ -150,7 +150,7 @@ def main() -> int:
     conditions = f"rounds: {rounds}", *releases, *go_settings
     if not servers.kernel_workers():
         conditions += ("CPU times without the kernel's workers (not visible), which favours Kvorum",)
-    about = report.about("bench", *conditions, build=COMPILED)
+    about = report.about("bench", *conditions, build=servers.best_build())
     for server in measured:
         if server.package is not None:
             _say(f"bench: {server.name} runs on {report.python_for(server.package.parent)}")
