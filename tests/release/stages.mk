@@ -61,7 +61,7 @@ test-browser: dist/browser $(VENV)/.dev ## the pages of the console (needs chrom
 	PYTHONPATH=$(CURDIR)/dist/browser $(PYTEST) -n 2 tests/system/release/browser $(ARGS)
 
 test-artifacts: dist/server dist/twine dist/kubernetes $(VENV)/.dev ## the files of make artifacts, also as upgrades of the last release (needs root on Debian 12, debootstrap and make peers)
-	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest --timeout=3600 tests/system/platforms/hosts/test_{archive,artifacts}.py $(ARGS)
+	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest --timeout=3600 $(patsubst %,tests/system/platforms/hosts/test_%.py,archive artifacts) $(ARGS)
 
 ##@ Stages for other platforms
 
