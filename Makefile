@@ -128,7 +128,7 @@ dist/browser: requirements/browser.lock | $(VENV)/.run
 	mv $@.new $@
 
 screenshot: dist/browser $(VENV)/.dev ## write docs/images again, and pictures of all pages to dist/screenshots (needs chromium)
-	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m tests.system.release.browser.screenshot
+	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m tests.system.browser.screenshot
 
 clean: ## remove everything that these targets made
 	rm -rf $(VENV) installed dist .ecosystem default.etcd bench/out
@@ -153,13 +153,13 @@ test-long: $(VENV)/.run $(VENV)/.dev ## the other tests that CI runs; twenty min
 	$(PYTEST) $(call marked,long and not slow)
 
 test-release: $(VENV)/.run $(VENV)/.dev ## the release check, with fixed seeds; repeats only the stages whose files have changed
-	$(BIN)/python -m tests.release $(SEED:%=--seed %) $(ARGS)
+	$(BIN)/python -m tests.release_runner $(SEED:%=--seed %) $(ARGS)
 
 test-platforms: $(VENV)/.run $(VENV)/.dev ## other systems, real hosts and the ecosystem, for hours; ARGS='--only test-deb' runs a part
-	$(BIN)/python -m tests.release --kind platforms $(SEED:%=--seed %) $(ARGS)
+	$(BIN)/python -m tests.release_runner --kind platforms $(SEED:%=--seed %) $(ARGS)
 
 search: $(VENV)/.run $(VENV)/.dev ## look for faults with new seeds for an hour, or for MINUTES=10
-	$(BIN)/python -m tests.release --kind search $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(ARGS)
+	$(BIN)/python -m tests.release_runner --kind search $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(ARGS)
 
 dist/coverage-tools dist/mutations-tools: dist/%-tools: requirements/%.lock | $(VENV)/.run
 	rm -rf $@ $@.new
@@ -207,4 +207,4 @@ bench-console: dist/browser $(VENV)/.dev ## the pages of the console with a mill
 	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m bench.console
 
 # The builds of the image and of the Debian package copy this file without the tests.
--include tests/release/stages.mk
+-include tests/release_runner/stages.mk

@@ -80,7 +80,7 @@ if command -v go >/dev/null; then
   build etcdutl $release etcdutl version
   if [ "${1:-}" = bench ]; then
     build_benchmark 3.7.3
-    go build -C tests/system/platforms/ecosystem/go -o "$PWD/.peers/bench-load" "$PWD"/bench/harness/go/*.go
+    go build -C tests/system/ecosystem/go -o "$PWD/.peers/bench-load" "$PWD"/bench/harness/go/*.go
   else
     build etcd 3.6.17 server --version
   fi

@@ -33,12 +33,8 @@ settings.register_profile(
 )
 settings.load_profile("kvorum")
 
-collect_ignore = (
-    [] if find_spec("playwright") else ["system/release/browser"]
-)  # `make test-browser` installs it
-collect_ignore += (
-    [] if find_spec("basedpyright") else ["system/release/types"]
-)  # `make test-types` installs it
+collect_ignore = [] if find_spec("playwright") else ["system/browser"]  # `make test-browser` installs it
+collect_ignore += [] if find_spec("basedpyright") else ["system/types"]  # `make test-types` installs it
 collect_ignore += [
     "system/platforms/hosts"
 ]  # `make test-hosts` names its files, and gives them a private network

@@ -16,7 +16,7 @@ on:
       - scripts/*.sh
       - scripts/package/**
       - src/kvorum/runtime/system/**
-      - tests/release/stages.mk
+      - tests/release_runner/stages.mk
       - tests/system/deploy/**
       - tests/system/platforms/**
   workflow_dispatch:

@@ -21,8 +21,8 @@ from playwright.sync_api import Page, sync_playwright
 from tests.support import process
 from tests.support.clients.console import console_of
 from tests.support.process import Member
-from tests.system.release.browser import sample
-from tests.system.release.browser.pages import PLACES, go_to
+from tests.system.browser import sample
+from tests.system.browser.pages import PLACES, go_to
 
 from bench.harness.load import generator, h2load, messages
 from kvorum.client import Client

@@ -27,9 +27,9 @@ from typing import Final
 
 from tests.support import process
 from tests.support.cluster import forming
-from tests.system.platforms.ecosystem.environments import build_once, pip_install
-from tests.system.platforms.ecosystem.python_etcd3 import install
-from tests.system.platforms.ecosystem.tools import call
+from tests.system.ecosystem.environments import build_once, pip_install
+from tests.system.ecosystem.python_etcd3 import install
+from tests.system.ecosystem.tools import call
 
 from bench.harness import report, results, servers
 from bench.separate.python_loads import KEYS, TASKS, THREADS, VALUE

@@ -1,1 +1,1 @@
-"""The command ``kvorum console`` and its calls. ``tests/system/release/browser`` tests its pages."""
+"""The command ``kvorum console`` and its calls. ``tests/system/browser`` tests its pages."""

@@ -22,6 +22,7 @@ from tests.diagnosis.advice import (
     wait_finding,
     wait_healthy,
 )
+from tests.features.scrub.test_corruption import SOON, replace, with_a_value
 from tests.state.auth.users import http_ask
 from tests.support import process
 from tests.support.certificates import DAY, Authority
@@ -29,7 +30,6 @@ from tests.support.clients.console import Console, ServedConsole
 from tests.support.cluster import LOOSE, forming
 from tests.support.ports import free_port
 from tests.support.process import Member
-from tests.system.cluster.test_corruption import SOON, replace, with_a_value
 
 pytestmark = pytest.mark.long
 slow = pytest.mark.slow

@@ -26,8 +26,8 @@ from tests.support import process
 from tests.support.cluster import forming
 from tests.support.process import Member
 from tests.support.waiting import wait_until
-from tests.system.single.faults.test_descriptors import watch_as_json
-from tests.system.single.faults.test_disk import limited
+from tests.system.faults.test_descriptors import watch_as_json
+from tests.system.faults.test_disk import limited
 
 KEY = {"key": "YQ=="}
 SMALL = f"--memory-budget-bytes={MIN_MEMORY_BUDGET_BYTES}"

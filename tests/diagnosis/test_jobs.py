@@ -13,14 +13,14 @@ from kvorum.embed import Cluster
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.storage.layout import REVISION_TIMES_FILE, member_folder
 from tests.diagnosis.advice import at, wait_checks, wait_finding, wait_healthy
+from tests.features.scrub.test_corruption import AFTER_COMPACTIONS
 from tests.support import process
 from tests.support.certificates import DAY, Authority
 from tests.support.cluster import forming
 from tests.support.process import Member
 from tests.support.waiting import wait_until
-from tests.system.cluster.test_corruption import AFTER_COMPACTIONS
-from tests.system.single.faults.test_descriptors import watch_as_json
-from tests.system.single.faults.test_disk import limited
+from tests.system.faults.test_descriptors import watch_as_json
+from tests.system.faults.test_disk import limited
 
 pytestmark = pytest.mark.long
 

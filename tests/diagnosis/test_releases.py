@@ -10,9 +10,9 @@ from kvorum.diagnosis.releases import MemberRelease
 from tests.diagnosis.advice import at, wait_finding
 from tests.diagnosis.test_doctor import found, member
 from tests.support import process
-from tests.system.cluster.conftest import form as form
-from tests.system.release.upgrades.old_releases import LAST_RELEASE, release
+from tests.support.fixtures.clusters import form as form
 from tests.system.repair.support import FAST, started
+from tests.system.upgrades.old_releases import LAST_RELEASE, release
 
 
 @pytest.mark.parametrize(

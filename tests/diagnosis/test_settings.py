@@ -7,10 +7,10 @@ import pytest
 from tests.diagnosis.advice import at, wait_finding
 from tests.diagnosis.test_doctor import found, member
 from tests.support import process
+from tests.support.fixtures.clusters import form as form
 from tests.support.waiting import wait_until
-from tests.system.cluster.conftest import form as form
-from tests.system.release.upgrades.old_releases import LAST_RELEASE, release
 from tests.system.repair.support import FAST, REPAIR, started
+from tests.system.upgrades.old_releases import LAST_RELEASE, release
 
 TOKEN = "--initial-cluster-token=confidential"
 

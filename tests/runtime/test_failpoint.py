@@ -60,7 +60,7 @@ PASSED = [
     name for name in failpoint.NAMES if name.startswith(("wal_", "snap_", "purge_")) and "repair" not in name
 ]
 NEW_FILES = [name for name in PASSED if name.startswith(("wal_create", "wal_cut"))]
-"""The steps that tests/system/crash does not cover."""
+"""The steps that tests/system/faults/crash does not cover."""
 
 
 @pytest.fixture(autouse=True)

@@ -108,5 +108,5 @@ def _lines(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
 
 def make_targets() -> set[str]:
     """Return the targets with a description, of the Makefile and of the stages that it includes."""
-    texts = (text_of(ROOT / name) for name in ("Makefile", "tests/release/stages.mk"))
+    texts = (text_of(ROOT / name) for name in ("Makefile", "tests/release_runner/stages.mk"))
     return set(re.findall(r"^([a-z0-9-]+):.*## ", "".join(texts), re.MULTILINE))

@@ -1,7 +1,7 @@
 // Command bench-load sends loads through etcd's Go client: bench-load [flags] <load>.
 // It prints JSON: the number of its measurements, their p50, p99 and maximum in milliseconds, and the CPU time
 // of the members for each in microseconds. Any failed request ends it. scripts/peers.sh builds it in the module
-// of tests/system/platforms/ecosystem/go.
+// of tests/system/ecosystem/go.
 package main
 
 import (

@@ -19,7 +19,7 @@ from tests.support import process
 from tests.support.cluster import Cluster, forming
 from tests.support.process import Member
 from tests.support.waiting import wait_until
-from tests.system.search.differential.test_monitoring import scrape
+from tests.system.api.differential.test_monitoring import scrape
 
 pytestmark = pytest.mark.long
 

@@ -37,10 +37,10 @@ from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.tokens import _SimpleToken
 from kvorum.storage.mvcc.records import TableRecords
 from kvorum.telemetry.metrics import Histogram
+from tests.api.test_gate import LEASE, REQUESTS
+from tests.api.test_routes import GATEWAY
 from tests.net.grpc.grpc_kit import prefixed
 from tests.net.http2.engine_kit import REQUEST
-from tests.state.auth.test_gate import LEASE, REQUESTS
-from tests.state.auth.test_routes import GATEWAY
 from tests.state.auth.users import Users
 from tests.support.client import Client
 from tests.support.inside import Inside, running_inside

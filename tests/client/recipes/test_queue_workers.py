@@ -18,7 +18,7 @@ from kvorum.client import (
 from tests.client.asynchronous import SECONDS, wait_keys, with_clients, without_space
 from tests.support import process
 from tests.support.waiting import wait_until
-from tests.system.release.upgrades.old_releases import RELEASE_0_3, source_of
+from tests.system.upgrades.old_releases import RELEASE_0_3, source_of
 
 pytestmark = pytest.mark.long
 

@@ -16,8 +16,8 @@ from kvorum.api import gate
 from kvorum.client import Client
 from kvorum.features.audit import routes, subjects
 from kvorum.proto import rpc_pb2 as pb
-from tests.state.auth.route_rules import GRPC, PEERS, ROUTE_RULES
-from tests.state.auth.test_gate import LEASE, REQUESTS
+from tests.api.route_rules import GRPC, PEERS, ROUTE_RULES
+from tests.api.test_gate import LEASE, REQUESTS
 from tests.state.auth.users import Users
 from tests.support import client as raw
 from tests.support import process

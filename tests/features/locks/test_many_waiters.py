@@ -13,13 +13,13 @@ from bench.harness.load.h2load import LoadError
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.proto import v3lock_pb2 as lpb
 from kvorum.runtime import scheduler
+from tests.features.locks.turns import Party
 from tests.net.grpc.grpc_kit import prefixed
 from tests.support.client import Client, op_put
 from tests.support.counting.turns import watched_turns
 from tests.support.inside import Inside, running_inside
 from tests.support.lanes import one_step_a_turn
 from tests.support.waiting import wait_until
-from tests.system.single.turns import Party
 
 pytestmark = [pytest.mark.long, pytest.mark.interpreted]
 

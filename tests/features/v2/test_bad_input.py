@@ -19,8 +19,8 @@ from tests.support.counting.turns import watched_turns
 from tests.support.inside import running_inside
 from tests.support.process import Member
 from tests.support.waiting import wait_until
-from tests.system.search.differential_v2.steps import FORM
-from tests.system.search.differential_v2.wire import Answer, Connection
+from tests.system.api.differential_v2.steps import FORM
+from tests.system.api.differential_v2.wire import Answer, Connection
 
 pytestmark = [pytest.mark.long, pytest.mark.memory]
 

@@ -9,8 +9,8 @@ import pytest
 from tests.support import process
 from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.process import Member
-from tests.system.search.differential_v2.steps import FORM
-from tests.system.search.differential_v2.wire import Answer, Connection
+from tests.system.api.differential_v2.steps import FORM
+from tests.system.api.differential_v2.wire import Answer, Connection
 
 JSON = ("Content-Type", "application/json")
 

@@ -21,12 +21,12 @@ from kvorum.proto.v3lock_pb2 import LockRequest
 from kvorum.server.auth import TOKEN_WAIT_SECONDS
 from kvorum.server.proposals import Done
 from kvorum.state import request_numbers
+from tests.features.locks.turns import Party
 from tests.state.auth.users import AuthClient, Users, http_ask, http_call
 from tests.support.client import Client, op_put, refused_with
 from tests.support.counting.turns import watched_turns
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.waiting import NEVER_SECONDS, wait_until
-from tests.system.single.turns import Party
 
 pytestmark = pytest.mark.long
 

@@ -16,7 +16,7 @@ from tests.support.clients.workload import many
 from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.process import Member, Program, etcd, etcd34, etcd36, etcd37, kvorum, kvorum_as
 from tests.support.waiting import wait_until
-from tests.system.cluster.test_releases import wait_version
+from tests.system.migration.test_releases import wait_version
 
 pytestmark = [pytest.mark.long, pytest.mark.memory]
 

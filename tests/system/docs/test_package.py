@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import ETCD_VERSION
-from tests.release.checkout import copy_as_published
+from tests.release_runner.checkout import copy_as_published
 from tests.support.process import clean_environment
 from tests.system.docs.pages import ROOT
 

@@ -47,7 +47,7 @@ WITH_SCRIPTS = (
     "CONTRIBUTING.md",
     "docs/operating/coredns.md",
     "docs/operating/migrate.md",
-    "docs/using/frameworks.md",  # tests/system/platforms/ecosystem/programs/frameworks.py
+    "docs/using/frameworks.md",  # tests/system/ecosystem/programs/frameworks.py
     "docs/operating/backups.md",
     "docs/operating/install.md",
 )

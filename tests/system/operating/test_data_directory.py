@@ -18,7 +18,7 @@ from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Program
 from tests.system.operating.support import fingerprints, names, refusal, slow, starts
-from tests.system.release.upgrades.old_releases import FORMAT_2, member_in, read, unpack, write
+from tests.system.upgrades.old_releases import FORMAT_2, member_in, read, unpack, write
 
 pytestmark = pytest.mark.long
 

@@ -26,7 +26,7 @@ from tests.support.cluster import LOOSE, forming
 from tests.support.process import Member, Program, clean_environment
 from tests.support.replaying import read_start
 from tests.support.waiting import wait_until
-from tests.system.cluster.test_releases import wait_version
+from tests.system.migration.test_releases import wait_version
 from tests.system.operating.support import ask, successor, v2_tree, wait_stored
 
 pytestmark = pytest.mark.long

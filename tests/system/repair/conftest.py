@@ -1,3 +1,3 @@
-from tests.system.cluster.conftest import form
+from tests.support.fixtures.clusters import form
 
 __all__ = ["form"]

@@ -12,9 +12,9 @@ from tests.support.clients.etcdctl import Etcdctl
 from tests.support.clients.streams import WatchCall
 from tests.support.process import Member
 from tests.system.operating.support import ask
-from tests.system.release.upgrades.old_releases import LAST_RELEASE, release
 from tests.system.repair.support import FAST, copy_of, force, started, wipe
 from tests.system.repair.test_mounts import probe
+from tests.system.upgrades.old_releases import LAST_RELEASE, release
 from tests.tools.utl.conftest import kvorumutl as kvorumutl
 from tests.tools.utl.test_backup import flags_of, not_started
 

@@ -10,8 +10,8 @@ import pytest
 from tests.support.ports import free_port
 from tests.support.process import kvorum
 from tests.support.waiting import wait_until
+from tests.system.faults.test_disk import limited
 from tests.system.repair.support import flip, wipe
-from tests.system.single.faults.test_disk import limited
 from tests.system.verdicts.remedy import rejoin, restore
 from tests.system.verdicts.truth import contents, watch
 

@@ -6,8 +6,8 @@ from functools import partial
 from kvorum.proto import rpc_pb2 as pb
 from tests.support.clients.load import Load
 from tests.support.process import kvorum
-from tests.system.search.soak.accidents import EVENTS, Round
-from tests.system.search.soak.repairs import FLAGS, REPAIR
+from tests.system.faults.soak.accidents import EVENTS, Round
+from tests.system.faults.soak.repairs import FLAGS, REPAIR
 from tests.system.verdicts.accidents import START, settle
 from tests.system.verdicts.healthy import use_tls
 

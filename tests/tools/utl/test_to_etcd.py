@@ -12,7 +12,7 @@ from tests.support.client import Client
 from tests.support.clients.workload import everything, same_everywhere
 from tests.support.cluster import LOOSE, forming
 from tests.support.process import Program
-from tests.system.cluster.test_releases import wait_version
+from tests.system.migration.test_releases import wait_version
 from tests.system.operating.support import ask, fingerprints, successor, v2_tree
 from tests.tools.utl.conftest import Run, Stopped
 

@@ -7,7 +7,7 @@ import sys
 
 from tests.support import peers
 from tests.system.docs.pages import ROOT
-from tests.system.release.upgrades.old_releases import LAST_RELEASE, source_of
+from tests.system.upgrades.old_releases import LAST_RELEASE, source_of
 
 
 def _patroni(host):

@@ -10,9 +10,9 @@ import sys
 import time
 from pathlib import Path
 
-from tests.release.checkout import export_commit
+from tests.release_runner.checkout import export_commit
 from tests.system.deploy.files import ROOT, instructions
-from tests.system.release.upgrades.old_releases import LAST_RELEASE
+from tests.system.upgrades.old_releases import LAST_RELEASE
 
 CACHE = ROOT / "dist/hosts"
 IMAGE = "docker.io/library/kvorum:latest"
@@ -227,7 +227,7 @@ _INPUTS = {
     bare: ((debian,), ()),
     bare13: ((debian13, bare), ()),
     deb: ((), (*_SOURCE, "deploy/debian")),
-    last_deb: ((debian,), ("tests/system/release/upgrades/old_releases.py",)),
+    last_deb: ((debian,), ("tests/system/upgrades/old_releases.py",)),
     base: ((debian,), ("deploy/Dockerfile",)),
     image: ((base, debian13), (*_SOURCE, *_FOR_IMAGE)),
     node: ((guest, image), (FILES, __file__)),

@@ -11,7 +11,7 @@ import pytest
 
 from kvorum import __version__
 from kvorum.runtime.system.build import COMMIT
-from tests.release.checkout import copy_as_published, export_commit
+from tests.release_runner.checkout import copy_as_published, export_commit
 from tests.support.process import Program
 from tests.system.deploy.files import ROOT
 from tests.system.deploy.helm.chart import helm
@@ -23,7 +23,7 @@ from tests.system.docs.test_wheels import run
 from tests.system.platforms.hosts import build
 from tests.system.platforms.hosts.container import Container
 from tests.system.platforms.hosts.test_package import COLOUR, SETTINGS, start, unit
-from tests.system.release.upgrades.old_releases import LAST_RELEASE, member_in, read, write
+from tests.system.upgrades.old_releases import LAST_RELEASE, member_in, read, write
 
 REPOSITORY = "https://git.example.com/ada/kvorum"
 IMAGE = "images.example.com/ada/kvorum"

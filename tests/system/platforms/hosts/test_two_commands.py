@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.release.checkout import copy_source
+from tests.release_runner.checkout import copy_source
 from tests.support.surroundings import PROXIES
 from tests.system.platforms.hosts import build
 

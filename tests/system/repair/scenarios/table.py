@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from kvorum.tools.utl.backup import Restore
 from tests.support import peers, process
 from tests.support.ports import free_port
+from tests.system.faults.test_volumes import fill, run
 from tests.system.repair.support import FAST, copy_of, doubt, mount, wipe
-from tests.system.single.faults.test_volumes import fill, run
 
 
 @dataclass(frozen=True)

@@ -8,10 +8,10 @@ import pytest
 from tests.support import process
 from tests.support.cluster import Cluster
 from tests.system.operating.support import slow
-from tests.system.release.upgrades.old_releases import release
 from tests.system.repair.scenarios.site import Site
 from tests.system.repair.scenarios.table import SCENARIOS
 from tests.system.repair.support import FAST, ONLY_REPAIR
+from tests.system.upgrades.old_releases import release
 
 pytestmark = pytest.mark.long
 
