@@ -18,6 +18,8 @@ on:
       - src/kvorum/runtime/system/**
       - tests/release_runner/stages.mk
       - tests/system/deploy/**
+      - tests/system/ecosystem/**
+      - tests/system/faults/network/**
       - tests/system/platforms/**
   workflow_dispatch:
 

@@ -78,21 +78,30 @@ def test_a_stage_is_named_by_its_target_or_its_group():
     assert [stage.target for stage in stages_named(["sim"], "check")] == ["sim-seeds", "sim-model"]
 
 
+def seeded_suites():
+    """Return the modules of the suites that take a seed, without the parts that a suite has inside."""
+    folders = [
+        path.parent for path in ROOT.glob("tests/system/**/__main__.py") if "--seed" in path.read_text()
+    ]
+    return [name_of(folder).replace("/", ".") for folder in folders if folder.parent not in folders]
+
+
 @pytest.mark.long
 def test_the_release_check_gives_its_seed_to_each_suite_that_draws_from_one():
     for stage in RELEASE:
         text = make("--dry-run", stage.target, *stage.variables, "SEED=4711")
-        for line in re.findall(r".*(?:tests.system.search|-m sanitized).*", text):
-            assert "4711" in line
+        for line in text.splitlines():
+            if any(f"-m {name} " in line for name in ("sanitized", *seeded_suites())):
+                assert "4711" in line
 
 
 @pytest.mark.long
 def test_the_search_and_the_release_check_run_every_suite_that_draws_from_a_seed():
-    suites = [path.parent.name for path in ROOT.glob("tests/system/search/*/__main__.py")]
+    suites = seeded_suites()
     assert len(suites) >= 5
     targets = [turn.command.split()[1] for turn in TURNS if turn.command.startswith("make ")]
     for text in (make("--dry-run", *targets), make("--dry-run", *(stage.target for stage in RELEASE))):
-        assert [name for name in suites if f"-m tests.system.search.{name} " not in text] == []
+        assert [name for name in suites if f"-m {name} " not in text] == []
 
 
 def test_each_need_has_a_remedy():

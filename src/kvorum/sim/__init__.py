@@ -17,6 +17,6 @@ links fail. The same seed always gives the same trace.
 machinery, such as leases, self-repair and the archive.
 
 The simulator may import every core and ``server``; the product does not import it. It has no sockets and no
-HTTP/2: ``tests/system/cluster`` runs those with real processes. Production code has no flag for the
+HTTP/2: ``tests/system`` runs those with real processes. Production code has no flag for the
 simulation.
 """

@@ -1,1 +1,0 @@
-MARKERS = ("portable",)

@@ -19,7 +19,7 @@ from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import CORRUPT, NONE, NOSPACE
 from tests.support.simulated import leader_of, propose, simulate
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.portable]
 
 STEADY = limits.MAINTENANCE_STEADY_CHECKS + 5.0
 """Seconds in which a task acts if nothing holds it back."""

@@ -21,6 +21,8 @@ from tests.support.clients.peer_port import Answer, UnexpectedRequests
 from tests.support.logs import silent_log
 from tests.support.simulated import leader_of, propose, simulate
 
+pytestmark = pytest.mark.portable
+
 
 @pytest.mark.parametrize(
     ("hashes", "members", "corrupt"),

@@ -9,6 +9,8 @@ from kvorum.features.scrub import record
 from kvorum.server.checks.state_hash import USERS
 from kvorum.storage.wal.disk import OsDisk
 
+pytestmark = pytest.mark.portable
+
 DISK = OsDisk(synced=False)
 OLD = {"member": "a1", "due": 2.5, "unchecked_since": 1.5, "has_succeeded": True, "outvoted": ""}
 """As release 7c70e279 writes it."""

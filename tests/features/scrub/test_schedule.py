@@ -11,7 +11,7 @@ from kvorum.storage.wal.disk import OsDisk
 from tests.support.inside import running_inside
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.portable]
 
 HOUR = 3600
 DAY = 24 * HOUR

@@ -5,11 +5,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.support.client import Client
-from tests.support.inside import running_inside
-from tests.support.memory import limit_pool
-from tests.support.simulated import leader_of, propose, simulate
-from tests.support.waiting import wait_until
 
 from kvorum.member.start.bootstrap import Bootstrap
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest
@@ -34,6 +29,11 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
+from tests.support.client import Client
+from tests.support.inside import running_inside
+from tests.support.memory import limit_pool
+from tests.support.simulated import leader_of, propose, simulate
+from tests.support.waiting import wait_until
 
 VOTERS = ConfState((1, 2, 3))
 

@@ -7,12 +7,12 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.server.snapshots.test_transfer import SnapshotMember, content_of, exports, run
 
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from kvorum.storage.snapshot.v2_buckets import read_v2
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.v2.tables import NODE_TABLE
+from tests.server.snapshots.test_transfer import SnapshotMember, content_of, exports, run
 
 
 @pytest.fixture

@@ -17,8 +17,6 @@ from typing import Any, Final
 import psutil
 import pytest
 import uvloop
-from tests.storage.v2.clock import Clock
-from tests.support.counting.work import count_lines
 
 from kvorum.base.keyset import name_of
 from kvorum.base.tables import CLUSTER_TABLE, V2_MEMBERS_KEY
@@ -50,6 +48,8 @@ from kvorum.storage.v2.store import V2Store
 from kvorum.storage.v2.tables import Records
 from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import JSON, Logger
+from tests.storage.v2.clock import Clock
+from tests.support.counting.work import count_lines
 
 pytestmark = pytest.mark.long
 

@@ -1,1 +1,1 @@
-"""One real member: its API, its process and its disk. Tests that need several are in ``cluster``."""
+"""What clients see of keys, watches, leases and users, often compared with etcd."""

@@ -11,7 +11,7 @@ from typing import Final
 
 from tests.system.ecosystem.runner import Plan, modules, report, run_all
 
-_INSTALLED: Final = Path(__file__).parents[4] / ".ecosystem"
+_INSTALLED: Final = Path(__file__).parents[3] / ".ecosystem"
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -21,7 +21,7 @@ from tests.system.ecosystem.program import Outcome, Program, Store
 
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _GRACE_SECONDS: Final = 10.0
-_ROOT: Final = Path(__file__).parents[4]
+_ROOT: Final = Path(__file__).parents[3]
 
 
 @dataclass(frozen=True)

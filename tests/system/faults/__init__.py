@@ -1,1 +1,1 @@
-"""One real member whose disk, memory, descriptors or clients fail it."""
+"""Members whose process, disk, memory, network or clients fail."""

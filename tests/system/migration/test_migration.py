@@ -13,6 +13,7 @@ from typing import Final, final
 
 import grpc
 import pytest
+
 from tests.support import process
 from tests.support.client import Client
 from tests.support.clients.workload import everything, same_everywhere

@@ -12,6 +12,10 @@ from typing import Final
 import grpc
 import pytest
 from google.protobuf.message import Message
+
+from kvorum.errors import ERR_COMPACTED, ERR_KEY_NOT_FOUND, ERR_ROOT_ROLE_NOT_EXIST
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.wire import delimited, fields, varint
 from tests.proxy.support import ask, grpc_proxy
 from tests.state.auth.users import Users
 from tests.support import process
@@ -22,10 +26,6 @@ from tests.support.encodings import unusual_encodings
 from tests.support.fixtures.clusters import Form, programs
 from tests.support.process import Member, Program
 from tests.system.migration.test_releases import wait_version
-
-from kvorum.errors import ERR_COMPACTED, ERR_KEY_NOT_FOUND, ERR_ROOT_ROLE_NOT_EXIST
-from kvorum.proto import rpc_pb2 as pb
-from kvorum.proto.wire import delimited, fields, varint
 
 pytestmark = pytest.mark.long
 

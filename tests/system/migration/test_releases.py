@@ -16,6 +16,12 @@ from typing import Final
 
 import grpc
 import pytest
+
+from kvorum import errors
+from kvorum.member.migrate.import_etcd_member import TakeoverError
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.v3election_pb2 import LeaderKey, ResignRequest, ResignResponse
+from kvorum.tools.utl.convert import convert_directory
 from tests.state.auth.users import Users
 from tests.support import process
 from tests.support.client import CALL_SECONDS, Client, op_delete, op_put, op_range, refused_with
@@ -25,12 +31,6 @@ from tests.support.cluster import LOOSE, Cluster
 from tests.support.fixtures.clusters import Form
 from tests.support.process import Member, Program
 from tests.support.waiting import wait_until
-
-from kvorum import errors
-from kvorum.member.migrate.import_etcd_member import TakeoverError
-from kvorum.proto import rpc_pb2 as pb
-from kvorum.proto.v3election_pb2 import LeaderKey, ResignRequest, ResignResponse
-from kvorum.tools.utl.convert import convert_directory
 
 pytestmark = pytest.mark.long
 

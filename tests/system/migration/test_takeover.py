@@ -11,6 +11,12 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+
+from kvorum.member.migrate.member_folders import MemberFolders
+from kvorum.raft.types import HardState
+from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.wal import Wal
+from kvorum.tools.utl.main import main
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client
@@ -20,12 +26,6 @@ from tests.support.cluster import Cluster, forming
 from tests.support.process import Member, Program
 from tests.support.waiting import wait_until
 from tests.system.operating.support import ask, fingerprints, refusal, successor, v2_tree
-
-from kvorum.member.migrate.member_folders import MemberFolders
-from kvorum.raft.types import HardState
-from kvorum.storage.wal.record import WalSnapshot
-from kvorum.storage.wal.wal import Wal
-from kvorum.tools.utl.main import main
 
 pytestmark = pytest.mark.slow
 

@@ -4,6 +4,9 @@ import subprocess
 from contextlib import closing
 
 import pytest
+
+from kvorum.member.migrate.member_folders import MemberFolders
+from kvorum.tools.utl.main import main
 from tests.support import peers, process
 from tests.support.client import Client
 from tests.support.clients.workload import everything, same_everywhere
@@ -11,9 +14,6 @@ from tests.support.cluster import forming
 from tests.support.waiting import wait_until
 from tests.system.migration.test_takeover import SMALL, history, look, take_over
 from tests.system.operating.support import fingerprints, refusal, starts, successor
-
-from kvorum.member.migrate.member_folders import MemberFolders
-from kvorum.tools.utl.main import main
 
 pytestmark = pytest.mark.slow
 

@@ -1,1 +1,1 @@
-"""Creating, recovering and moving clusters in all ways that etcd documents, with real processes."""
+"""Starting, stopping, recovering and moving members in all ways that etcd documents."""

@@ -1,1 +1,1 @@
-"""Suites of ``make test-platforms``: other systems and architectures, real hosts, the ecosystem."""
+"""Other operating systems and architectures, and real hosts."""

@@ -36,7 +36,7 @@ LAST_RELEASE = "db506aac"
 """Version 0.4.0. It has format 5, too."""
 LAYOUTS = ("own", "taken-over", "taken-over-wal-dir")
 FLAGS = ("--enable-v2", "--snapshot-count=10", "--heartbeat-interval=10", "--election-timeout=100")
-_ROOT = Path(__file__).parents[4]
+_ROOT = Path(__file__).parents[3]
 _DATA = Path(__file__).with_name("data")
 _KEYS = 12
 

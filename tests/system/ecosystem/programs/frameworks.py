@@ -20,7 +20,7 @@ from tests.system.ecosystem.environments import installer
 from tests.system.ecosystem.program import Outcome, Program
 from tests.system.ecosystem.tools import SOURCES, environment
 
-_PAGE = (SOURCES.parents[3] / "docs/using/frameworks.md").read_text()
+_PAGE = (SOURCES.parents[2] / "docs/using/frameworks.md").read_text()
 _GUNICORN, _UWSGI = re.findall(r"^```sh\n(.*)\n```$", _PAGE, re.M)
 _HOOKS = "--py-call-uwsgi-fork-hooks"
 _DJANGO, _GEVENT = "django==6.1.4", "gevent==26.9.0"

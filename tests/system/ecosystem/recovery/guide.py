@@ -3,7 +3,7 @@
 from tests.system.ecosystem.program import Outcome
 from tests.system.ecosystem.tools import SOURCES
 
-_GUIDE = SOURCES.parents[3] / "docs/operating/recovery.md"
+_GUIDE = SOURCES.parents[2] / "docs/operating/recovery.md"
 
 
 def promises():

@@ -20,7 +20,7 @@ from tests.system.replication.test_catching_up import left_over
 
 pytestmark = pytest.mark.long
 
-NAMES: Final = (Path(__file__).parents[3] / "tests" / "facts" / "failpoints.csv").read_text().split()[1:]
+NAMES: Final = (Path(__file__).parents[4] / "tests" / "facts" / "failpoints.csv").read_text().split()[1:]
 
 
 def test_the_names_are_those_of_etcd() -> None:

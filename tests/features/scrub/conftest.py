@@ -1,0 +1,3 @@
+from tests.support.fixtures.clusters import form
+
+__all__ = ["form"]

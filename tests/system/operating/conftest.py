@@ -1,0 +1,3 @@
+from tests.support.fixtures.members import both
+
+__all__ = ["both"]
