@@ -334,9 +334,7 @@ def _limits(path: Path) -> Iterator[tuple[str, bool]]:
             assert not isinstance(node, ast.Assign), f"limits.py:{node.lineno}: limits are `NAME: Final = …`"
 
 
-@pytest.mark.parametrize(
-    "module", ["base/limits.py", "client/limits.py", "console/limits.py", "proxy/limits.py"]
-)
+@pytest.mark.parametrize("module", [in_package(path) for path in SOURCE if path.name == "limits.py"])
 def test_every_limit_has_a_reason_and_a_use(module: str) -> None:
     elsewhere = "\n".join(text_of(path) for path in SOURCE if in_package(path) != module)
     used = set(re.findall(r"\b[A-Z][A-Z0-9_]+\b", elsewhere))

@@ -1,7 +1,8 @@
 """The bounds of a member, each with its reason and the etcd flag or constant that it mirrors.
 
 Where a flag sets a value, the constant is the flag's default, and the package that uses the value takes it as
-an argument. The bounds of other programs are in ``client/limits.py`` and ``proxy/limits.py``.
+an argument. The client, the console, the proxies and the features have a ``limits.py`` for the bounds that
+only they use.
 """
 
 from typing import Final
@@ -34,12 +35,6 @@ MAX_GAP_BETWEEN_APPLY_AND_COMMIT: Final = 5000
 # --- logging and tracing -----------------------------------------------------------------------
 LOG_SAMPLE_FIRST: Final = 100
 """Equal log lines written in one second before sampling starts (etcd ``logutil``: ``Sampling.Initial``)."""
-SLOW_CALLS: Final = 500
-"""Slow requests that a member keeps for ``kvorumctl slow``, in at most 700 KB."""
-SLOW_CALLS_PER_SECOND: Final = 20
-"""Slow requests that are kept and logged in one second. A further one must be twice as slow as these."""
-UNREAD_SLOW_CALLS: Final = 64
-"""Answers that wait for their clients, and whose time of sending is measured."""
 CLOCK_TOLERANCE_MS: Final = 2500
 """A smaller step of a clock, or difference between two clocks, counts as the inaccuracy of recorded times."""
 CLOCK_LEAP_MS: Final = 3_600_000
@@ -306,11 +301,6 @@ ASSURED_WAITING_CALLS: Final = 8
 MAX_WAITING_CALLS_PER_CONNECTION: Final = MAX_CONCURRENT_STREAMS - 1024
 """Waiting locks, campaigns and observers of a connection. They must leave streams for the calls that release
 the locks (etcd: no bound)."""
-TRACKED_LOCK_KEYS: Final = 65_536
-"""Keys of granted locks that are remembered, and abandoned keys that wait for their deletion: as many as the
-calls in the largest pool ``waiting_calls``."""
-ELECTION_OBSERVER_QUEUE_VALUES: Final = 256
-"""Values queued for an observer. Small ones need more memory than their bytes, 20 KB for each observer."""
 
 # --- v2 API (v2/api) ----------------------------------------------------------------------------------------
 V2_USER_BODY_BYTES: Final = 256 * 1024
@@ -398,46 +388,15 @@ and again, and each attempt would block them for 60 ms and more (etcd: no bound)
 MAX_WAITING_MEMBER_CHANGES: Final = 1000
 """Calls that wait for a membership change. Raft makes one change at a time (etcd: no bound)."""
 
-# --- automatic maintenance
-# -------------------------------------------------------------------------------------------
+# --- automatic maintenance ----------------------------------------------------------------------------------
 MAINTENANCE_STEADY_CHECKS: Final = 10
 """Election timeouts for which the reason for an action must hold, so that a short state causes none."""
-MAINTENANCE_LAG_SHARE: Final = 0.5
-"""Share of the election timeout after which a member's read or sync shows that the member lags."""
-AUTO_DEFRAG_FREE_SHARE: Final = 0.5
-"""Share of the file that must be free. A defragmentation then copies no more than it frees."""
-AUTO_DEFRAG_BYTES: Final = 64 * 1024 * 1024
-"""The least gain of a defragmentation. A small file has a large free share after every compaction."""
-AUTO_DEFRAG_QUOTA_SHARE: Final = 0.1
-"""The least gain as a share of the quota, where that is less than ``AUTO_DEFRAG_BYTES``."""
-AUTO_DEFRAG_REST_SECONDS: Final = 3600.0
-"""Time between two defragmentations. A file that regrows after each compaction is not copied each time."""
 NEAR_QUOTA_START_SHARE: Final = 0.75
 """The use of the quota at which ``--auto-compaction-near-quota`` compacts: before the warning at 80%."""
-NEAR_QUOTA_TARGET_SHARE: Final = 0.6
-"""The use of the quota after such a compaction, if the live data allows."""
-NEAR_QUOTA_KEPT_SHARE: Final = 0.25
-"""The share of the space beside the live data in which history stays, for watchers that lag."""
-NEAR_QUOTA_GAIN_SHARE: Final = 0.05
-"""The least share of the quota that is worth a compaction."""
-NEAR_QUOTA_BACK_OFF_SHARE: Final = 0.9
-"""Live data that ends these compactions: so little history would fit that watchers had to list repeatedly."""
-LIVE_DATA_WARNING_SHARE: Final = 0.65
-"""Live data that is a problem. With less, these compactions keep the use below the warning at 80%."""
-LIVE_DATA_CRITICAL_SHARE: Final = 0.85
-"""Live data that is urgent, as they are about to end. With less, they keep the use below the page at 95%."""
 QUOTA_WAIT_SECONDS: Final = 7.0
 """How long a write waits for such a compaction: as long as the default timeout of a request."""
 NOSPACE_FREE_SHARE: Final = 0.2
 """Share of the quota that must be free to end the NOSPACE alarm, so that the next writes do not raise it."""
-NOSPACE_RETURN_SECONDS: Final = 60.0
-"""An alarm that returns within this time doubles the wait before its next end."""
-NOSPACE_MAX_WAIT_FACTOR: Final = 64
-"""The most that this wait grows: to about ten minutes with the default election timeout."""
-LEADERSHIP_REST_SECONDS: Final = 600.0
-"""How long a member does not ask for the leadership after it has lost it, or has asked in vain."""
-LEADERSHIP_LOOP_SECONDS: Final = 1800.0
-"""A restarted member does not ask for the leadership if it lost that twice within this time."""
 
 # --- self-repair --------------------------------------------------------------------------------------------
 REPLACE_AFTER_CHECKS: Final = 30
@@ -454,28 +413,6 @@ MAX_SET_ASIDE_COPIES: Final = 2
 MAX_RETURNING_MEMBERS: Final = 256
 """The automatic removals that a cluster remembers. An earlier one counts as an operator's."""
 
-# --- archive ------------------------------------------------------------------------------------------------
-ARCHIVE_FILE_BYTES: Final = 8 * 1024 * 1024
-"""A file of the archive ends with the batch or piece that reaches this size. A member holds it in memory."""
-ARCHIVE_STALL_SECONDS: Final = 60.0
-"""How long an object store may send nothing. A download that makes progress may take any time."""
-ARCHIVE_UPLOAD_BYTES: Final = 600_000
-"""An upload gets that time for each part of this size, because obstore does not show its progress."""
-ARCHIVE_RETRY_SECONDS: Final = 120.0
-"""How long a tool repeats one request while the store is unavailable. That outlasts a store's restart."""
-ARCHIVE_SPARE_BYTES: Final = 256 * 1024 * 1024
-"""What an archive in a folder leaves free on its disk, which may also be a member's disk."""
-ARCHIVE_STOP_SECONDS: Final = 3.0
-"""How long a member that stops tries to upload its last changes."""
-
-# --- the load of clients ------------------------------------------------------------------------------------
-LOAD_SECONDS: Final = 10
-"""The recent seconds that ``kvorumctl top`` shows. Each has a table."""
-LOAD_ROWS: Final = 1024
-"""Rows of such a table, 1 kB each with long names. A full one joins its smallest rows, in about 3 ms."""
-RATE_LIMITED_CLIENTS: Final = 20_000
-"""Clients whose budgets are remembered. With one more, the budgets of the lines with ``*`` start anew."""
-
 # --- auth ---------------------------------------------------------------------------------------------------
 MAX_AUTH_NAME_BYTES: Final = 32_768
 """Longest name of a user or a role: the longest key of bbolt. Members of etcd panic at a longer one."""
@@ -489,37 +426,11 @@ VERIFIED_JWTS: Final = 4096
 """Signed tokens whose verification is cached. With more in use at once, some are verified again."""
 
 # --- audit log ----------------------------------------------------------------------------------------------
-AUDIT_KEY_BYTES: Final = 512
-"""The part of a key or a name that a line has."""
-AUDIT_KEYS_BYTES: Final = 128 * 1024
-"""The JSON of all keys in a line. Further keys are only counted."""
-AUDIT_LEASE_KEYS: Final = 128
-"""Keys of a lease in the line of its end. A leader lets many leases expire at once."""
-AUDIT_FLUSH_SECONDS: Final = 0.05
-"""How long lines are collected for one write. A member that is killed loses them."""
-AUDIT_QUEUE_BYTES: Final = 16 * 1024 * 1024
-"""Lines that wait for a slow disk: about 100,000. Further lines are lost."""
-AUDIT_WAIT_SECONDS: Final = 1.0
-"""How long a search, or a member that stops, waits for the disk to take the last lines."""
-AUDIT_SEARCH_SECONDS: Final = 2.0
-"""The time of one search. With AUDIT_WAIT_SECONDS it is below the timeout of ``kvorumctl``."""
 AUDIT_SEARCH_LINES: Final = 5000
-"""Lines that one search returns."""
-AUDIT_SEARCH_BYTES: Final = 2 * 1024 * 1024
-"""The size of those lines."""
-AUDIT_SEARCHES: Final = 4
-"""Searches at the same time. Each has a thread."""
+"""Lines that one search returns. The clients ask for no more."""
 
 # --- TLS ----------------------------------------------------------------------------------------------------
 MAX_TLS_HANDSHAKES: Final = 1024
 """Handshakes that one listener has begun, 50 to 600 KiB each. Further ones wait (etcd: no bound)."""
 TLS_HANDSHAKE_BYTES: Final = 16 * 1024
 """What a client may send in a handshake. Ordinary certificates of that size take 24 ms (Go: 256 KiB)."""
-
-# --- discovery ----------------------------------------------------------------------------------------------
-DISCOVERY_SERVICE_MAX_SIZE: Final = 50
-"""Largest cluster for which the discovery service creates a token (etcd's own service: no bound)."""
-DISCOVERY_SERVICE_TOKENS: Final = 1000
-"""Tokens that exist at once, over all clients (etcd's own service: no bound)."""
-DISCOVERY_SERVICE_VALUE_BYTES: Final = 4096
-"""Longest registration of a member: some thirty peer URLs."""

@@ -11,9 +11,8 @@ from urllib.parse import urlencode
 
 import pytest
 
-from kvorum.base import limits
+from kvorum.features.v2 import limits
 from kvorum.features.v2.discovery import DISCOVERY_SERVICE_KEYS_PER_TOKEN, RateLimiter
-from kvorum.features.v2.feature import DISCOVERY_SERVICE_BURST
 from tests.cluster.discovery.conftest import Members
 from tests.support import process
 from tests.support.process import Member
@@ -143,7 +142,7 @@ def test_registrations_that_wait_for_the_log_count(web: Web) -> None:
 
 
 def test_the_rate_of_new_tokens_is_limited(web: Web) -> None:
-    statuses = [web.ask("GET", "/new").status for _ in range(3 * DISCOVERY_SERVICE_BURST)]
+    statuses = [web.ask("GET", "/new").status for _ in range(3 * limits.DISCOVERY_SERVICE_BURST)]
     assert statuses[0] == 200
     assert 429 in statuses
 

@@ -11,8 +11,7 @@ from contextlib import closing, suppress
 
 import pytest
 
-from kvorum.base import limits
-from kvorum.features.audit import lines
+from kvorum.features.audit import limits, lines
 from kvorum.features.audit.file import AuditFile
 from kvorum.features.audit.search import AuditSearch
 from kvorum.proto.audit_pb2 import AuditSearchRequest

@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvorum import errors
-from kvorum.base import limits
 from kvorum.client import Client, PermissionDeniedError
 from kvorum.diagnosis.limits import QUOTA_ACTION_SHARE, QUOTA_WARNING_SHARE
+from kvorum.features.compaction import limits
 from kvorum.features.compaction.near_quota import bytes_to_free
 from tests.features.archive.support import archiving, restored_hash, wait_archived
 from tests.support import process

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.api.v3.interceptors.call_contents import first_keys
-from kvorum.base.limits import LOAD_ROWS
+from kvorum.features.diagnostics.limits import LOAD_ROWS
 from kvorum.features.diagnostics.load_table import OTHERS, LoadTable
 from kvorum.features.diagnostics.prefixes import prefix_of, prefix_of_request
 from kvorum.net.metering import LARGE_BYTES, Meter, Tally

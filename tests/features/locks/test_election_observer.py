@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvorum.base.limits import ELECTION_OBSERVER_QUEUE_VALUES
 from kvorum.features.locks.election_observer import FOLLOWING, UNSURE, VACANT, KeptValues, Leadership
+from kvorum.features.locks.limits import ELECTION_OBSERVER_QUEUE_VALUES
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.memory import Pool
 from kvorum.storage.mvcc.keyvalue import encode

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.base import limits
+from kvorum.base.limits import MAINTENANCE_STEADY_CHECKS
 from kvorum.cluster import conf_changes
+from kvorum.features.maintenance import limits
 from kvorum.features.maintenance.feature import AutomaticMaintenance
 from kvorum.proto.rpc_pb2 import AlarmRequest, CompactionRequest, DeleteRangeRequest, PutRequest
 from kvorum.server.maintenance import notes
@@ -21,7 +22,7 @@ from tests.support.simulated import leader_of, propose, simulate
 
 pytestmark = [pytest.mark.long, pytest.mark.portable]
 
-STEADY = limits.MAINTENANCE_STEADY_CHECKS + 5.0
+STEADY = MAINTENANCE_STEADY_CHECKS + 5.0
 """Seconds in which a task acts if nothing holds it back."""
 QUOTA = 1_000_000
 

@@ -10,6 +10,7 @@ from typing import Final
 from unittest.mock import patch
 
 from kvorum.base import limits
+from kvorum.features.maintenance import limits as maintenance_limits
 from kvorum.runtime import scheduler
 from kvorum.server.reads import long_reads, spool
 from kvorum.state.apply import applier, decode, kv, txn
@@ -19,6 +20,7 @@ from kvorum.storage.v2 import store as v2_store
 
 _MODULES: Final = (
     limits,
+    maintenance_limits,
     applier,
     decode,
     kv,

@@ -4,18 +4,25 @@ import re
 import runpy
 from pkgutil import resolve_name
 
+import pytest
+
+from kvorum.base import limits
 from tests.system.docs.pages import ROOT, page
 
 UNITS = {"": 1, "s": 1, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "MB": 10**6}
 
 
-def test_the_limits_are_those_of_the_code():
-    """A comment after a value names a constant of ``base/limits.py``, or one with its module."""
-    text = page("docs/reference/limits.md")
+@pytest.mark.parametrize(("path", "least"), [("limits.md", 30), ("diagnostics.md", 10)])
+def test_the_limits_are_those_of_the_code(path, least):
+    """A comment after a value names a limit of the core or of a feature, or a constant with its module."""
+    known = dict(vars(limits))
+    for file in ROOT.glob("src/kvorum/features/*/limits.py"):
+        known |= runpy.run_path(str(file))
+    text = page(f"docs/reference/{path}")
     found = re.findall(r"(\d[\d,.]*) ?([A-Za-z]*)<!-- (\S+) -->", text)
-    assert len(found) == len(re.findall(r"<!-- \S+ -->", text)) > 30
+    assert len(found) == len(re.findall(r"<!-- \S+ -->", text)) > least
     for number, unit, name in found:
-        value = resolve_name(f"kvorum.{name}" if "." in name else f"kvorum.base.limits.{name}")
+        value = resolve_name(f"kvorum.{name}") if "." in name else known[name]
         assert float(number.replace(",", "")) * UNITS[unit] == value, name
 
 

@@ -11,6 +11,7 @@ from collections import deque
 from functools import cache
 
 from kvorum.base import limits
+from kvorum.features.locks import limits as lock_limits
 from kvorum.main import main
 from kvorum.net.grpc.methods import MethodTable
 from kvorum.net.http1.router import Router
@@ -62,7 +63,7 @@ def answer(listener):
 
 if __name__ == "__main__":
     # These caches would need thousands of requests to fill.
-    limits.PEER_ENTRY_FRAMES_BYTES = limits.V2_HISTORY_EVENTS = limits.TRACKED_LOCK_KEYS = 4
+    limits.PEER_ENTRY_FRAMES_BYTES = limits.V2_HISTORY_EVENTS = lock_limits.TRACKED_LOCK_KEYS = 4
     probe = socket.create_server(("127.0.0.1", int(os.environ["KVORUM_TEST_PROBE"])))
     threading.Thread(target=answer, args=(probe,), daemon=True).start()
     sys.exit(main())

@@ -13,9 +13,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, final
 
-from kvorum.base import limits
+from kvorum.base.limits import KEPT_CLOCK_STEPS
 from kvorum.errors import EtcdError
-from kvorum.features.archive import hashes, listings, names, snapshots
+from kvorum.features.archive import hashes, limits, listings, names, snapshots
 from kvorum.features.archive.backlog import Backlog
 from kvorum.features.archive.batches import AppliedBatch
 from kvorum.features.archive.encryption import Recipients
@@ -188,7 +188,7 @@ class Archiver:
         """Return the present, and notice a step of the clock."""
         now = self._clock.read()
         step_ms, self._offset = now.offset - self._offset, now.offset
-        if step_ms and len(self.clock_steps) < limits.KEPT_CLOCK_STEPS:
+        if step_ms and len(self.clock_steps) < KEPT_CLOCK_STEPS:
             position = Position(now.time_ms, 0, Mark(self._backlog.last, names.NO_DIGEST))
             self.clock_steps.append(ClockStep(position, max(1, now.time_ms - step_ms), now.time_ms))
         return now

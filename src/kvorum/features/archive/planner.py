@@ -24,7 +24,7 @@ from enum import Enum, StrEnum
 from math import inf
 from typing import Final, NamedTuple, final
 
-from kvorum.base import limits
+from kvorum.features.archive import limits
 from kvorum.features.archive.names import NO_DIGEST, ChangesFile, ClockStep, FullSnapshot, Mark
 from kvorum.features.archive.retention import Retention
 from kvorum.runtime.backoff import backoff

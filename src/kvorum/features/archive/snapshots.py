@@ -7,8 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import IO, Final, NamedTuple
 
-from kvorum.base import limits
-from kvorum.features.archive import names
+from kvorum.features.archive import limits, names
 from kvorum.features.archive.errors import ArchiveError, DamagedError, StoreUnavailableError
 from kvorum.features.archive.files import TimelineFiles
 from kvorum.features.archive.names import FullSnapshot

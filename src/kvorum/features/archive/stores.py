@@ -19,10 +19,10 @@ from pathlib import Path
 from typing import Final, Protocol, final
 from urllib.parse import unquote
 
-from kvorum.base import limits
 from kvorum.base.golang import human_bytes
+from kvorum.base.limits import LOW_DISK_SHARE
 from kvorum.base.presence import is_dir
-from kvorum.features.archive import s3_settings
+from kvorum.features.archive import limits, s3_settings
 from kvorum.features.archive.errors import ArchiveError, StoreUnavailableError, is_panic
 from kvorum.features.archive.s3_causes import S3Cause, cause_of
 from kvorum.runtime.backoff import backoff
@@ -112,7 +112,7 @@ class FolderStore:
         with self._errors():
             self._make_folder(path.parent)
             disk = disk_space(path.parent)
-            spare_bytes = min(limits.ARCHIVE_SPARE_BYTES, int(2 * limits.LOW_DISK_SHARE * disk.total))
+            spare_bytes = min(limits.ARCHIVE_SPARE_BYTES, int(2 * LOW_DISK_SHARE * disk.total))
             if disk.free < len(data) + spare_bytes:
                 spare = human_bytes(spare_bytes)
                 raise ArchiveError(f"the disk of {self.url} is almost full: the archive leaves {spare} free")

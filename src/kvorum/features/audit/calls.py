@@ -14,9 +14,8 @@ from kvorum.api.caller import Callers
 from kvorum.api.v3.interceptors.call_contents import number_after_header, revision_of
 from kvorum.api.v3.kv_requests import PATHS, KvRequests
 from kvorum.api.v3.service import parse
-from kvorum.base import limits
 from kvorum.errors import CODE_NAMES, ERR_REQUEST_TOO_MANY_REQUESTS, OK, RESOURCE_EXHAUSTED, EtcdError
-from kvorum.features.audit import lines, subjects
+from kvorum.features.audit import limits, lines, subjects
 from kvorum.features.audit.file import AuditFile
 from kvorum.features.audit.routes import ROUTES, AuditedRoute
 from kvorum.net.calls import Caller, CallRecord, Interceptor

@@ -4,11 +4,11 @@ import asyncio
 import os
 from typing import Final, final
 
-from kvorum.base.limits import AUDIT_WAIT_SECONDS
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config
 from kvorum.features.audit.calls import AuditLog
 from kvorum.features.audit.file import AuditFile
+from kvorum.features.audit.limits import AUDIT_WAIT_SECONDS
 from kvorum.features.audit.service import AuditService
 from kvorum.features.host import Host
 from kvorum.proto.checkup_pb2 import VitalsResponse

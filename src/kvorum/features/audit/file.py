@@ -5,8 +5,8 @@ import threading
 import time
 from typing import Final, final
 
-from kvorum.base.limits import AUDIT_FLUSH_SECONDS, AUDIT_QUEUE_BYTES
 from kvorum.base.utc import time_text
+from kvorum.features.audit.limits import AUDIT_FLUSH_SECONDS, AUDIT_QUEUE_BYTES
 from kvorum.runtime.timers import Timers
 from kvorum.telemetry.log_outputs import RotatingFileOutput
 from kvorum.telemetry.logging import Logger

@@ -6,7 +6,7 @@ from base64 import b64encode
 from collections.abc import Iterable
 from typing import Final
 
-from kvorum.base.limits import AUDIT_KEY_BYTES, AUDIT_KEYS_BYTES
+from kvorum.features.audit.limits import AUDIT_KEY_BYTES, AUDIT_KEYS_BYTES
 from kvorum.net.calls import Caller
 
 PUT: Final = "put"

@@ -11,10 +11,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, final
 
-from kvorum.base import limits
 from kvorum.base.key_range import prefix_end
+from kvorum.base.limits import AUDIT_SEARCH_LINES
 from kvorum.base.time_search import EARLIEST_MS
 from kvorum.base.utc import time_text
+from kvorum.features.audit import limits
 from kvorum.features.audit.lines import DELETE, PLAIN
 from kvorum.features.audit.routes import V2_LINE
 from kvorum.proto.audit_pb2 import AuditSearchRequest, AuditSearchResponse
@@ -39,7 +40,7 @@ class AuditSearch:
         self._end: Final = prefix_end(key) if request.prefix or not key else key + b"\0"
         self._only_deletions: Final = request.only_deletions
         self._since: Final = time_text(request.since_ms).encode()
-        self._limit: Final = min(request.limit or limits.AUDIT_SEARCH_LINES, limits.AUDIT_SEARCH_LINES)
+        self._limit: Final = min(request.limit or AUDIT_SEARCH_LINES, AUDIT_SEARCH_LINES)
         self._with_v2: Final = with_v2
         plain = PLAIN.match(key)
         assert plain is not None, "the pattern matches an empty text"

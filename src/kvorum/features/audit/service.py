@@ -9,7 +9,7 @@ from typing import Final, final
 from kvorum import errors
 from kvorum.api.gate import OWN_SERVICES
 from kvorum.api.v3.service import Methods
-from kvorum.base import limits
+from kvorum.features.audit import limits
 from kvorum.features.audit.file import AuditFile
 from kvorum.features.audit.search import AuditSearch
 from kvorum.net.grpc.small_requests import parse_small

@@ -11,8 +11,9 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import errors
-from kvorum.base import limits
 from kvorum.base.golang import human_bytes
+from kvorum.base.limits import HASH_POLL_SECONDS, NEAR_QUOTA_START_SHARE, NOSPACE_FREE_SHARE
+from kvorum.features.compaction import limits
 from kvorum.features.compaction.history import HistorySizes
 from kvorum.features.compaction.prefixes import largest_prefix
 from kvorum.features.compaction.waiting import WaitingWrites
@@ -49,13 +50,13 @@ def bytes_to_free(quota: int, used: int, history: int, needed: int, *, has_alarm
         return 0
     kept = max(quota * limits.NEAR_QUOTA_TARGET_SHARE - live, (quota - live) * limits.NEAR_QUOTA_KEPT_SHARE)
     # Writes continue only below this size, so reaching it is worth even a small compaction.
-    ceiling = quota * (1 - limits.NOSPACE_FREE_SHARE) if has_alarm else quota
+    ceiling = quota * (1 - NOSPACE_FREE_SHARE) if has_alarm else quota
     ceiling = min(ceiling, quota - needed)
     if live >= ceiling:
         return 0
     if ceiling <= used:
-        return history - min(kept, (ceiling - live) * limits.NEAR_QUOTA_START_SHARE)
-    is_near = used >= quota * limits.NEAR_QUOTA_START_SHARE
+        return history - min(kept, (ceiling - live) * NEAR_QUOTA_START_SHARE)
+    is_near = used >= quota * NEAR_QUOTA_START_SHARE
     return history - kept if is_near and history - kept >= quota * limits.NEAR_QUOTA_GAIN_SHARE else 0
 
 
@@ -118,7 +119,7 @@ class QuotaCompactor:
         node = self._node
         await checkpoint(scheduler_of(node.timers).long, self)
         while node.store.must_wait():
-            await pause(node.timers, limits.HASH_POLL_SECONDS)
+            await pause(node.timers, HASH_POLL_SECONDS)
 
     async def _check(self) -> None:
         node, store, quota = self._node, self._node.store, self._quota_bytes
@@ -156,7 +157,7 @@ class QuotaCompactor:
         """Return whether NOSPACE is raised, and record whether the size explains it, as after a restart."""
         quota, has_alarm = self._node.quota, self._node.alarms.is_raised(NOSPACE)
         if has_alarm:
-            quota.was_exceeded |= used >= self._quota_bytes * (1 - limits.NOSPACE_FREE_SHARE)
+            quota.was_exceeded |= used >= self._quota_bytes * (1 - NOSPACE_FREE_SHARE)
         elif self._had_alarm:
             quota.was_exceeded = False
         self._had_alarm = has_alarm

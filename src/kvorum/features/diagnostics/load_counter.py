@@ -9,8 +9,8 @@ from kvorum.api.caller import Callers
 from kvorum.api.v2_auth.errors import too_many_requests
 from kvorum.api.v3.interceptors.call_contents import first_keys
 from kvorum.api.v3.kv_requests import KvRequests
-from kvorum.base.limits import LOAD_SECONDS
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, RESOURCE_EXHAUSTED, EtcdError
+from kvorum.features.diagnostics.limits import LOAD_SECONDS
 from kvorum.features.diagnostics.load_table import Counts, LoadTable, RowKey
 from kvorum.features.diagnostics.prefixes import prefix_of, prefix_of_request, shared_by
 from kvorum.net.calls import Caller, CallRecord, Interceptor

@@ -9,7 +9,7 @@ from typing import Final, final
 
 from kvorum.api.gate import LOAD
 from kvorum.api.v3.service import Methods
-from kvorum.base.limits import LOAD_ROWS, LOAD_SECONDS
+from kvorum.features.diagnostics.limits import LOAD_ROWS, LOAD_SECONDS
 from kvorum.features.diagnostics.load_counter import V2, LoadCounter, v2_prefix
 from kvorum.features.diagnostics.load_table import Counts, LoadTable, RowKey
 from kvorum.features.diagnostics.prefixes import prefix_of

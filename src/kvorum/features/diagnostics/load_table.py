@@ -3,7 +3,7 @@
 from collections import defaultdict
 from typing import Final, final
 
-from kvorum.base.limits import LOAD_ROWS
+from kvorum.features.diagnostics.limits import LOAD_ROWS
 from kvorum.features.diagnostics.prefixes import parent_of
 
 type RowKey = tuple[str, str, str, str, bool, bytes]

@@ -17,12 +17,11 @@ from typing import Final, NamedTuple, final
 from kvorum.api.caller import Callers
 from kvorum.api.v3.interceptors.call_contents import first_keys
 from kvorum.api.v3.kv_requests import KvRequests
-from kvorum.base import limits
 from kvorum.base.duration import SECOND, Duration
 from kvorum.base.golang import quote
 from kvorum.base.utc import time_text
 from kvorum.errors import CODE_NAMES, OK
-from kvorum.features.diagnostics import steps
+from kvorum.features.diagnostics import limits, steps
 from kvorum.features.diagnostics.steps import APPLY, CONSENSUS, QUEUE, SENDING, STEPS
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.unary_call import UnaryCall

@@ -23,6 +23,7 @@ from kvorum.base.key_range import queue_key
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError, known_error
 from kvorum.features.locks.election_observer import UNSURE, VACANT, KeptValues, Leadership, Subscription
+from kvorum.features.locks.limits import ELECTION_OBSERVER_QUEUE_BYTES
 from kvorum.features.locks.local_client import created_at, get, put
 from kvorum.features.locks.queues import QueueEntry, Queues
 from kvorum.net.grpc.stream_call import StreamCall
@@ -40,9 +41,6 @@ from kvorum.proto.wire import delimited, varint
 from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.server.reads.reader import Reader
 from kvorum.state.apply.range import key_of, mod_revision_of
-
-ELECTION_OBSERVER_QUEUE_BYTES: Final = 4 * 1024 * 1024
-"""Values queued for an observer that does not read. Beyond it, only the newest is kept (etcd: no bound)."""
 
 ERR_MISSING_LEADER_KEY: Final = known_error(errors.UNKNOWN, '"leader" field must be provided')
 ERR_NOT_LEADER: Final = known_error(errors.UNKNOWN, "election: not leader")

@@ -16,7 +16,8 @@ from collections.abc import Callable
 from typing import Final, final
 from weakref import WeakValueDictionary
 
-from kvorum.base import limits
+from kvorum.base.limits import SHORT_REQUEST_BYTES
+from kvorum.features.locks import limits
 from kvorum.runtime.memory import Pool
 from kvorum.server.key_observers import KeyObserver, KeyObservers
 from kvorum.state.apply.range import key_of, mod_revision_of
@@ -32,7 +33,7 @@ type LeaderValue = tuple[int, bytes]
 
 def _short(key: bytes) -> bytes | int:
     """Return a key, or its hash if it is long. Python calculates that once for all observers."""
-    return key if len(key) <= limits.SHORT_REQUEST_BYTES else hash(key)
+    return key if len(key) <= SHORT_REQUEST_BYTES else hash(key)
 
 
 @final

@@ -27,7 +27,7 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import errors
-from kvorum.base import limits
+from kvorum.features.locks import limits
 from kvorum.features.locks.local_client import CreatedKey, LocalClient, created_at, put_at
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.kv_pb2 import KeyValue

@@ -9,7 +9,7 @@ import math
 from collections.abc import Sequence
 from typing import Final, final
 
-from kvorum.base import limits
+from kvorum.features.maintenance import limits
 from kvorum.features.maintenance.task import MaintenanceTask
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.timers import pause

@@ -10,7 +10,8 @@ import os
 from functools import partial
 from typing import final
 
-from kvorum.base import limits
+from kvorum.base.limits import NOSPACE_FREE_SHARE
+from kvorum.features.maintenance import limits
 from kvorum.features.maintenance.task import MaintenanceTask
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.runtime.callbacks import settle
@@ -113,7 +114,7 @@ class DisarmNoSpace(MaintenanceTask):
         self._disarmed_at = node.timers.time()
         self._done(
             "disarmed the NOSPACE alarm",
-            f"at least {limits.NOSPACE_FREE_SHARE:.0%} of the quota is free",
+            f"at least {NOSPACE_FREE_SHARE:.0%} of the quota is free",
             size_in_use_bytes=node.quota.in_use_bytes,
             quota_used_bytes=node.store.backend.quota_used_bytes,
             quota_size_bytes=node.quota.limit_bytes,
@@ -124,6 +125,4 @@ class DisarmNoSpace(MaintenanceTask):
 
     def _has_room(self) -> bool:
         quota = self._node.quota.limit_bytes
-        return not quota or self._node.store.backend.has_room_for(
-            int(quota * limits.NOSPACE_FREE_SHARE), quota
-        )
+        return not quota or self._node.store.backend.has_room_for(int(quota * NOSPACE_FREE_SHARE), quota)

@@ -5,6 +5,7 @@ from typing import ClassVar, Final
 
 from kvorum.base import limits
 from kvorum.errors import EtcdError
+from kvorum.features.maintenance.limits import MAINTENANCE_LAG_SHARE
 from kvorum.runtime.timers import next_period
 from kvorum.server.maintenance.notes import PeerNotes
 from kvorum.server.node import Node
@@ -67,7 +68,7 @@ class MaintenanceTask(ABC):
             await node.reader.linearizable_read()
         except EtcdError:
             return False
-        return node.timers.time() - began < node.options.election_seconds * limits.MAINTENANCE_LAG_SHARE
+        return node.timers.time() - began < node.options.election_seconds * MAINTENANCE_LAG_SHARE
 
     def _has_alarm(self, member_id: int, kind: int = NONE) -> bool:
         """Return whether a member has an alarm of this kind, or of any kind."""

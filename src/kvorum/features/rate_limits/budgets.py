@@ -9,7 +9,6 @@ import math
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum.base.limits import RATE_LIMITED_CLIENTS
 from kvorum.features.rate_limits.limit_file import (
     ADDRESS,
     CERTIFICATE,
@@ -20,6 +19,7 @@ from kvorum.features.rate_limits.limit_file import (
     Network,
     Rules,
 )
+from kvorum.features.rate_limits.limits import RATE_LIMITED_CLIENTS
 
 
 @final

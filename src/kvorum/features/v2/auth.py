@@ -16,14 +16,12 @@ from kvorum.api.v2_auth.errors import NOT_AUTHORISED, MessageError, internal_err
 from kvorum.api.v2_auth.go_json import first_value
 from kvorum.api.v2_auth.users import Role, User, auth_error, with_roles_json
 from kvorum.base.steps import Steps
+from kvorum.features.v2.limits import V2_USER_LIST_BYTES
 from kvorum.features.v2.responses import V2Responses, method_not_allowed
 from kvorum.net.http1.forms import FormError, read_form
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.server.reads.long_reads import LongReads
-
-V2_USER_LIST_BYTES: Final = 64 * 1024 * 1024
-"""A list of users or roles, as JSON. It repeats a role for each of its users (etcd: no bound)."""
 
 PREFIX: Final = "/v2/auth"
 _ONE: Final = ("GET", "PUT", "DELETE")

@@ -15,8 +15,8 @@ from collections.abc import Callable, Coroutine
 from http import HTTPStatus
 from typing import Any, Final, final
 
-from kvorum.base import limits
 from kvorum.errors import EtcdError
+from kvorum.features.v2 import limits
 from kvorum.features.v2.key_request import parse_key_request
 from kvorum.features.v2.keys import KeyOperations
 from kvorum.features.v2.responses import V2Responses

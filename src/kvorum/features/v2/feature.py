@@ -2,10 +2,10 @@
 
 import secrets
 import time
-from typing import Final
 
 from kvorum.api.membership_access import V2Auth
 from kvorum.features.host import Host
+from kvorum.features.v2 import limits
 from kvorum.features.v2.auth import AuthHandlers
 from kvorum.features.v2.key_request import is_refresh
 from kvorum.features.v2.keys import METHODS, KeyOperations, KeysHandler
@@ -17,16 +17,6 @@ from kvorum.storage.v2.paths import PREFIX
 lazy from kvorum.features.v2.discovery import DiscoveryService, RateLimiter
 
 __all__ = ["install", "is_refresh"]
-
-V2_FORM_FACTOR: Final = 3
-"""Bytes of a form for each byte of its value, at most: a byte may be written as ``%41``. With
-MAX_REQUEST_BYTES this bounds a v2 body (Go's form parser: 10 MiB)."""
-V2_FORM_OVERHEAD_BYTES: Final = 64 * 1024
-"""Room for the names and the other parameters in such a body."""
-DISCOVERY_SERVICE_BURST: Final = 20
-"""Tokens that the service may create at once (etcd's own service: no bound)."""
-DISCOVERY_SERVICE_SECONDS_PER_TOKEN: Final = 1.0
-"""Time until the service may create one more."""
 
 
 def install(host: Host, auth: V2Auth) -> None:
@@ -42,7 +32,7 @@ def install(host: Host, auth: V2Auth) -> None:
             ttl_ns=config.discovery_service_ttl,
             wall_clock=time.time_ns,
             rate_limiter=RateLimiter(
-                DISCOVERY_SERVICE_BURST, DISCOVERY_SERVICE_SECONDS_PER_TOKEN, node.timers.time
+                limits.DISCOVERY_SERVICE_BURST, limits.DISCOVERY_SERVICE_SECONDS_PER_TOKEN, node.timers.time
             ),
             new_token=lambda: secrets.token_hex(16),
             fallback_host=config.advertise_client_urls[0].address,
@@ -58,10 +48,11 @@ def _install_api(host: Host, auth: V2Auth, responses: V2Responses) -> None:
         auth.access,
         node.reader.linearizable_read,
         time.time_ns,
-        max_bytes + V2_FORM_OVERHEAD_BYTES,
+        max_bytes + limits.V2_FORM_OVERHEAD_BYTES,
     )
+    body_bytes = max_bytes * limits.V2_FORM_FACTOR + limits.V2_FORM_OVERHEAD_BYTES
     for path in (PREFIX, PREFIX + "/"):
-        http.route(METHODS, path, keys, max_body_bytes=max_bytes * V2_FORM_FACTOR + V2_FORM_OVERHEAD_BYTES)
+        http.route(METHODS, path, keys, max_body_bytes=body_bytes)
     AuthHandlers(responses, auth.credentials, auth.access, node.background_jobs.reads).install(http)
     MembersHandler(
         responses, auth.membership, node.cluster, node.reconfigure, lambda: node.position.leader

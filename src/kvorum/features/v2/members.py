@@ -17,15 +17,12 @@ from kvorum.cluster.conf_changes import ERR_ID_REMOVED, MemberInfo
 from kvorum.cluster.membership import Cluster
 from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.errors import ERR_MEMBER_EXIST, ERR_MEMBER_NOT_FOUND, ERR_PEER_URL_EXIST, EtcdError
+from kvorum.features.v2.limits import V2_MEMBER_BODY_BYTES
 from kvorum.features.v2.responses import V2Responses, method_not_allowed
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import TEXT_PLAIN, HttpRequest, HttpResponse
 from kvorum.storage.v2 import deep_json
 from kvorum.telemetry.logging import hex_id
-
-V2_MEMBER_BODY_BYTES: Final = 16 * 1024
-"""Peer URLs of one member as JSON; a hundred fit. Locating the error in invalid JSON takes half a microsecond
-a byte (etcd: no bound)."""
 
 PREFIX: Final = "/v2/members"
 _METHODS: Final = ("GET", "POST", "DELETE", "PUT")
