@@ -1,13 +1,15 @@
-"""Write the tables in docs/reference/metrics.md from the catalogue of metrics.
+"""Write the tables in docs/reference/metrics.md from the metrics of the core and of the features.
 
 The text between the two marks is generated. All other text is written by hand.
 """
 
+from importlib import import_module
 from pathlib import Path
 
 from kvorum.telemetry.metrics.catalogue import CATALOGUE, Metric
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference" / "metrics.md"
+ROOT = Path(__file__).resolve().parents[2]
+PAGE = ROOT / "docs" / "reference" / "metrics.md"
 BEGIN, END = "<!-- metrics: made by scripts/pages/metrics_doc.py -->\n", "<!-- end of metrics -->\n"
 
 SECTIONS = {
@@ -24,11 +26,22 @@ SECTIONS = {
 """The heading of each table, and the prefixes of the names in it."""
 
 
+def all_metrics() -> dict[str, Metric]:
+    """Return the catalogue with the declarations of all features, sorted by name."""
+    entry_points = [f"{path.parent.name}.feature" for path in ROOT.glob("src/kvorum/features/*/feature.py")]
+    metrics = dict(CATALOGUE)
+    for module in ("off", *entry_points):
+        for value in vars(import_module(f"kvorum.features.{module}")).values():
+            if isinstance(value, Metric):
+                assert metrics.setdefault(value.name, value) is value, f"{value.name} is declared twice"
+    return dict(sorted(metrics.items()))
+
+
 def tables() -> str:
     """Return one table for each section."""
-    parts = []
+    parts, metrics = [], all_metrics()
     for heading, prefixes in SECTIONS.items():
-        rows = "".join(_row(CATALOGUE[name]) for name in sorted(CATALOGUE) if name.startswith(prefixes))
+        rows = "".join(_row(metric) for name, metric in metrics.items() if name.startswith(prefixes))
         parts.append(f"## {heading}\n\n| metric and labels | type | meaning |\n|---|---|---|\n{rows}")
     return "\n".join(parts)
 

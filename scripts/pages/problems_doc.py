@@ -1,14 +1,16 @@
-"""Write the table in docs/reference/problems.md from the catalogue of problems.
+"""Write the table in docs/reference/problems.md from the problems of the core and of the features.
 
 The text between the two marks is generated. All other text is written by hand.
 """
 
 import re
+from importlib import import_module
 from pathlib import Path
 
-from kvorum.telemetry.problem_kinds import KINDS
+from kvorum.telemetry.problem_kinds import KINDS, Kind
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference" / "problems.md"
+ROOT = Path(__file__).resolve().parents[2]
+PAGE = ROOT / "docs" / "reference" / "problems.md"
 BEGIN, END = "<!-- problems: made by scripts/pages/problems_doc.py -->\n", "<!-- end of problems -->\n"
 PROCEDURE = re.compile(r"Procedure ([a-z-]+).*?(?:are lost|as its data directory)\.")
 """The whole text of a procedure, for which the page has a link."""
@@ -39,8 +41,18 @@ DETAILS = {
 """How the page continues a summary: the thresholds and links that a member does not print."""
 
 
-def _row(name: str) -> str:
-    kind = KINDS[name]
+def all_kinds() -> dict[str, Kind]:
+    """Return the kinds of the core and of all features, sorted by name."""
+    kinds = dict(KINDS)
+    for module in ("feature", "problems"):
+        for path in ROOT.glob(f"src/kvorum/features/*/{module}.py"):
+            table = getattr(import_module(f"kvorum.features.{path.parent.name}.{module}"), "KINDS", {})
+            for name, kind in table.items():
+                assert kinds.setdefault(name, kind) is kind, f"{name} is declared twice"
+    return dict(sorted(kinds.items()))
+
+
+def _row(name: str, kind: Kind) -> str:
     label = f"**`{name}`**" if kind.is_urgent else f"`{name}`"
     linked = PROCEDURE.sub(r"See [\1](../operating/procedures.md#\1).", kind.advice)
     summary, advice = (FLAG.sub(lambda m: m[1] or f"`{m[0]}`", text) for text in (kind.summary, linked))
@@ -51,7 +63,7 @@ def fresh_page() -> str:
     """Return the document with a new table between the marks."""
     before, _, rest = PAGE.read_text().partition(BEGIN)
     _, _, after = rest.partition(END)
-    rows = "".join(map(_row, sorted(KINDS)))
+    rows = "".join(_row(name, kind) for name, kind in all_kinds().items())
     return f"{before}{BEGIN}\n| kind | meaning | remedy |\n|---|---|---|\n{rows}\n{END}{after}"
 
 

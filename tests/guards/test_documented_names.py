@@ -14,10 +14,10 @@ import pytest
 from kvorum import client, embed, etcd3
 from kvorum.config.flag_table import DOCUMENTED
 from kvorum.etcd3 import events, exceptions, transactions, watch
-from kvorum.telemetry.metrics.catalogue import CATALOGUE
 from kvorum.testing import plugin
 from kvorum.tools.ctl.main import TOOL as CTL
 from kvorum.tools.utl.main import TOOL as UTL
+from tests.support.declarations import METRICS
 from tests.system.docs.pages import ROOT, blocks, documents, page, page_commands
 
 _SEPARATORS = bytes(byte if chr(byte).isalnum() or byte in b"_-" else ord(" ") for byte in range(256))
@@ -94,7 +94,7 @@ def test_commands_and_flags():
 
 def test_metrics():
     series = ("", "_count", "_sum", "_bucket")
-    assert [name for name in CATALOGUE if not any(name + end in words() for end in series)] == []
+    assert [name for name in METRICS if not any(name + end in words() for end in series)] == []
 
 
 def test_routes():

@@ -1,20 +1,22 @@
-"""The catalogue of problems matches the reference page and the modules that report them."""
+"""The kinds of problems match the reference page and the modules that report them."""
 
 import ast
 import re
-import runpy
 
 from kvorum.features.archive.planner import Work
 from kvorum.member.integrity import states
-from kvorum.telemetry.problem_kinds import KINDS
+from tests.support.declarations import KINDS, PROBLEMS_SCRIPT
 from tests.system.docs.pages import ROOT, page
 
 SOURCE = ROOT / "src" / "kvorum"
 REPORTS = re.compile(r"problems\.(?:report|update|clear|poll)\(\s*(\"[\w-]+\"|[A-Z_]+\b)?")
+TABLE = re.compile(r"^KINDS: Final = \{$.*?^\}$", re.MULTILINE | re.DOTALL)
 
 
 def modules(pattern="**/*.py"):
-    return [path.read_text() for path in SOURCE.glob(pattern) if path.parent.name != "telemetry"]
+    """Return the texts of the modules, without their tables of kinds."""
+    paths = (path for path in SOURCE.glob(pattern) if path.parent.name != "telemetry")
+    return [TABLE.sub("", path.read_text()) for path in paths]
 
 
 def computed_kinds():
@@ -24,13 +26,10 @@ def computed_kinds():
 
 
 def test_each_kind_is_documented():
-    script, text = (
-        runpy.run_path(str(ROOT / "scripts" / "pages" / "problems_doc.py")),
-        page("docs/reference/problems.md"),
-    )
-    assert script["fresh_page"]() == text, "run scripts/pages/problems_doc.py"
+    text = page("docs/reference/problems.md")
+    assert PROBLEMS_SCRIPT["fresh_page"]() == text, "run scripts/pages/problems_doc.py"
     assert re.findall(r"^\| \**`([\w-]+)`", text, re.MULTILINE) == sorted(KINDS)
-    assert script["DETAILS"].keys() <= KINDS.keys()
+    assert PROBLEMS_SCRIPT["DETAILS"].keys() <= KINDS.keys()
 
 
 def test_each_kind_has_a_summary_and_a_remedy():
@@ -52,3 +51,10 @@ def test_no_kind_is_defined_elsewhere():
         constants = dict(re.findall(r'^(\w+): Final = (".*")$', text, re.MULTILINE))
         reported |= {constants.get(name, name).strip('"') for name in REPORTS.findall(text) if name}
     assert not reported - KINDS.keys()
+
+
+def test_each_feature_adds_its_kinds():
+    """Otherwise its first report, which may be rare, would raise KeyError."""
+    for folder in SOURCE.glob("features/*/"):
+        text = "".join(path.read_text() for path in folder.glob("*.py"))
+        assert bool(TABLE.search(text)) == ("problems.add_kinds(KINDS)" in text), folder.name

@@ -11,12 +11,12 @@ def test_the_log_gets_each_new_cause_and_the_end_but_no_repetition():
     now, output = [0.0], Lines()
     problems = Problems(Logger([output]), lambda: now[0])
     for now[0], cause in ((0, "full"), (1, "gone"), (60, "full"), (61, "gone"), (99, "gone")):
-        problems.report("scrub", cause)
+        problems.report("peers-file", cause)
         assert [(one.cause, one.since) for one in problems.current()] == [(cause, 0)]
-    assert problems.gauges() == {("scrub",): 1}
-    problems.clear("scrub")
-    problems.clear("scrub")
-    assert (problems.current(), problems.gauges()) == ([], {("scrub",): 0})
+    assert problems.gauges() == {("peers-file",): 1}
+    problems.clear("peers-file")
+    problems.clear("peers-file")
+    assert (problems.current(), problems.gauges()) == ([], {("peers-file",): 0})
     assert [json.loads(line).get("error") for line in output.lines] == ["full", "gone", None]
 
 

@@ -1,4 +1,9 @@
-"""What a member still serves for a feature that is off, so that tools, dashboards and peers find it."""
+"""What a member still serves for a feature that is off, so that tools, dashboards and peers find it.
+
+The metrics here exist in both cases. A feature that is on binds them to its own values.
+"""
+
+from typing import Final
 
 from kvorum.api.gate import OWN_SERVICES
 from kvorum.features.host import Host
@@ -6,6 +11,24 @@ from kvorum.net.grpc.small_requests import parse_small
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.audit_pb2 import AuditSearchRequest, AuditSearchResponse
 from kvorum.server.maintenance.notes import serve_note
+from kvorum.telemetry.metrics import COUNTER, Metric
+
+LOST_AUDIT_LINES: Final = Metric(
+    "kvorum_audit_lost_lines_total", COUNTER, "Lines that are missing in the audit log.", since=""
+)
+MAINTENANCE_ACTIONS: Final = Metric(
+    "kvorum_care_actions_total", COUNTER, "Completed actions of automatic maintenance.", ("action",), since=""
+)
+MAINTENANCE_FAILURES: Final = Metric(
+    "kvorum_care_failures_total", COUNTER, "Failed actions of automatic maintenance.", ("action",), since=""
+)
+RATE_LIMITED: Final = Metric(
+    "kvorum_rate_limited_requests_total",
+    COUNTER,
+    "Requests that --rate-limits has refused, by the kind of the limit.",
+    ("kind",),
+    since="",
+)
 
 
 def install(host: Host) -> None:
@@ -14,7 +37,7 @@ def install(host: Host) -> None:
     if not host.config.has_maintenance:
         _maintenance(host)
     if not host.config.rate_limits:
-        _bind_zeros(host, "kvorum_rate_limited_requests_total", "user", "certificate", "address")
+        _bind_zeros(host, RATE_LIMITED, "user", "certificate", "address")
 
 
 def _audit(host: Host) -> None:
@@ -23,16 +46,15 @@ def _audit(host: Host) -> None:
         call.reply(AuditSearchResponse(enabled=False).SerializeToString())
 
     host.ports.grpc.unary(OWN_SERVICES + "Audit/Search", search)
-    host.metrics.bind("kvorum_audit_lost_lines_total", lambda: 0)
+    host.metrics.bind(LOST_AUDIT_LINES, lambda: 0)
 
 
 def _maintenance(host: Host) -> None:
     serve_note(host.ports.peer_http, host.node, lambda: 0, stays_learner=host.config.stays_learner)
-    for name in ("kvorum_care_actions_total", "kvorum_care_failures_total"):
-        _bind_zeros(
-            host, name, "defragment", "disarm_nospace", "promote_learner", "remove_member", "take_leadership"
-        )
+    actions = ("defragment", "disarm_nospace", "promote_learner", "remove_member", "take_leadership")
+    _bind_zeros(host, MAINTENANCE_ACTIONS, *actions)
+    _bind_zeros(host, MAINTENANCE_FAILURES, *actions)
 
 
-def _bind_zeros(host: Host, name: str, *labels: str) -> None:
-    host.metrics.bind(name, lambda: {(label,): 0 for label in labels})
+def _bind_zeros(host: Host, metric: Metric, *labels: str) -> None:
+    host.metrics.bind(metric, lambda: {(label,): 0 for label in labels})

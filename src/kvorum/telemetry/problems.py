@@ -6,7 +6,7 @@ failure here, with the current cause, and clears it after its next success. The 
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, final
 
 from kvorum.telemetry.logging import Logger
@@ -38,20 +38,25 @@ class Problems:
         self.now: Final = clock
         self.causes_at_once = 1
         """How many different causes of a problem the log gets without delay."""
+        self._kinds: Final = dict(KINDS)
         self._causes: Final[dict[str, set[str]]] = {}
         self._by_kind: Final[dict[str, Problem | None]] = {}
         self._logged: Final[dict[str, tuple[str, float]]] = {}
         """The last cause and advice of each current problem that the log has, and when it was written."""
         self._polled: Final[dict[str, list[Callable[[], str]]]] = {}
 
+    def add_kinds(self, kinds: Mapping[str, Kind]) -> None:
+        """Add the kinds that a feature can report."""
+        self._kinds.update(kinds)
+
     def report(
         self, kind: str, cause: object, variant: Kind | None = None, *, line: str = "", **fields: object
     ) -> None:
         """Record a problem, or its new cause. The log gets ``line``, or else the summary, with ``fields``.
 
-        ``variant`` replaces the kind's entry in ``KINDS``, if that depends on the member's state.
+        ``variant`` replaces the kind's texts and urgency, if they depend on the member's state.
         """
-        summary, advice, is_urgent = variant or KINDS[kind]
+        summary, advice, is_urgent = variant or self._kinds[kind]
         if not is_urgent and self._by_kind.get(DELETED_FILES):
             advice = _AFTER_DELETION
         now, known, text = self.now(), self._by_kind.get(kind), str(cause)

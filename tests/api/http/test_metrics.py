@@ -26,11 +26,12 @@ from kvorum.telemetry.metrics import (
     bind_process,
     histogram,
 )
-from kvorum.telemetry.metrics.catalogue import CATALOGUE, HISTOGRAM, Metric
+from kvorum.telemetry.metrics.catalogue import HISTOGRAM, Metric
 from kvorum.telemetry.metrics.registry import number
 from tests.api.http.test_endpoints import ask
 from tests.support import process
 from tests.support.client import Client
+from tests.support.declarations import METRICS
 
 FACTS = Path(__file__).parents[3] / "tests" / "facts" / "metrics.csv"
 
@@ -40,17 +41,17 @@ def a_figure(metric: Metric) -> MetricValue:
 
 
 def everything() -> Metrics:
-    """Every metric of the catalogue, bound to a value."""
+    """Every metric, bound to a value."""
     metrics = Metrics()
     bind_process(metrics)
     counters = RpcCounters()
     counters.method("/etcdserverpb.KV/Put", "unary").started = 3
     bind_calls(metrics, counters)
-    for metric in CATALOGUE.values():
+    for metric in METRICS.values():
         if metric.name in metrics.bound():
             continue
         figures: dict[Labels, MetricValue] = {tuple("v" for _ in metric.labels): a_figure(metric)}
-        metrics.bind(metric.name, (lambda f: lambda: f)(figures if metric.labels else figures[()]))
+        metrics.bind(metric, (lambda f: lambda: f)(figures if metric.labels else figures[()]))
     return metrics
 
 
@@ -65,9 +66,9 @@ def families(page: str) -> dict[str, Family]:
 def test_the_catalogue_is_that_of_the_facts() -> None:
     with FACTS.open() as file:
         facts = {row["metric"]: (row["type"], tuple(row["labels"].split())) for row in csv.DictReader(file)}
-    ours = {m.name: (m.type, m.labels) for m in CATALOGUE.values() if m.since == "3.5" and not m.clustered}
+    ours = {m.name: (m.type, m.labels) for m in METRICS.values() if m.since == "3.5" and not m.clustered}
     assert ours == facts
-    assert all(list(metric.labels) == sorted(metric.labels) for metric in CATALOGUE.values())
+    assert all(list(metric.labels) == sorted(metric.labels) for metric in METRICS.values())
 
 
 NOT_IN_3_7 = {f"etcd_debugging_{name}_total" for name in ("mvcc_range", "store_reads", "store_writes")}
@@ -89,7 +90,7 @@ def test_a_real_etcd_has_our_metrics(start_member) -> None:
     theirs, ours = families(page), families(everything().render().decode())
     for name, family in ours.items():
         if name not in theirs:
-            assert CATALOGUE[name].since != "3.5" or CATALOGUE[name].clustered or name in NOT_IN_3_7, name
+            assert METRICS[name].since != "3.5" or METRICS[name].clustered or name in NOT_IN_3_7, name
             continue
         assert family.type == theirs[name].type, name
         assert labels_of(family) == labels_of(theirs[name]), name

@@ -2,7 +2,7 @@
 
 Each member keeps its entries until it has seen them in the archive. It continues only from a mark that it
 finds in its own log (``names.py``), because the archive may be that of another cluster, or of this one before
-a restore. Failures of the store never stop the member; they become its problems (``telemetry/problems.py``).
+a restore. Failures of the store never stop the member; they become its problems (``problems.py``).
 """
 
 import asyncio
@@ -40,8 +40,8 @@ from kvorum.features.archive.planner import (
     enough_bytes,
 )
 from kvorum.features.archive.precautions import Precautions
+from kvorum.features.archive.problems import FailureReports
 from kvorum.features.archive.recipient_check import RecipientCheck
-from kvorum.features.archive.reports import FailureReports
 from kvorum.features.archive.restore.refused_learners import without_refused_learners
 from kvorum.features.archive.stores import ArchiveStore
 from kvorum.features.archive.surroundings import Surroundings, replace_text
@@ -54,7 +54,6 @@ from kvorum.server.node import Node
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
 from kvorum.storage.layout import ARCHIVE_BEHIND_FILE
 from kvorum.telemetry.logging import Logger
-from kvorum.telemetry.metrics import Metrics
 
 _TICK: Final = 0.05
 """The time between two checks whether a decision is due, as a share of ``--archive-max-lag``."""
@@ -141,7 +140,7 @@ class Archiver:
             self.planner.unprotected_since = node.timers.time() - self._age_at_start_seconds
         self._tasks: Final[dict[asyncio.Task[None], None]] = {}
         self._is_running = self._is_asleep = self._is_noting_lag = False
-        self._failures_total = self._bytes_total = self._enough_bytes = 0
+        self.failures_total = self.uploaded_bytes = self._enough_bytes = 0
         self._rests_until = self._decided_at = self._next_watch = 0.0
         self._watch_seconds: Final = _TICK * options.schedule.max_lag_seconds - node.options.heartbeat_seconds
         """Raft's first tick after this pause is still within ``_TICK``."""
@@ -219,12 +218,6 @@ class Archiver:
             return False
         self._reports.note(path, None)
         return True
-
-    def bind(self, metrics: Metrics) -> None:
-        """Connect the metrics to their sources."""
-        metrics.bind("kvorum_archive_failures_total", lambda: self._failures_total)
-        metrics.bind("kvorum_archive_lag_seconds", lambda: self.lag_seconds)
-        metrics.bind("kvorum_archive_uploaded_bytes_total", lambda: self._bytes_total)
 
     def start(self) -> None:
         """Begin to upload. The member must have joined its cluster."""
@@ -360,9 +353,9 @@ class Archiver:
         except EtcdError:
             cause = ""  # there is no quorum
         except _WrongRecipientError:
-            self._failures_total, cause = self._failures_total + 1, ""
+            self.failures_total, cause = self.failures_total + 1, ""
         except Exception as error:
-            self._failures_total += 1
+            self.failures_total += 1
             is_expected = isinstance(error, ArchiveError | OSError | TransferError)
             cause = (str(error) if is_expected else "") or repr(error)
         if cause is not None or isinstance(action, UploadSnapshot):
@@ -459,7 +452,7 @@ class Archiver:
         files = self._files(known.timeline if known else self._new_timeline())
         assert after.entry < end.mark.entry, "each file advances its timeline"
         changes = ChangesFile(end, after, base)
-        self._bytes_total += await self._beside(partial(files.write, changes.name, pieces))
+        self.uploaded_bytes += await self._beside(partial(files.write, changes.name, pieces))
         self._backlog.release(end.mark.entry)
         self.planner.uploaded(at := self._situation(), files.name, changes)
         if is_gap and tip is not None:
@@ -512,7 +505,7 @@ class Archiver:
             snapshot = FullSnapshot(position, self._surroundings.random_hex(4))
             await self._until_durable(position.mark.entry)
             size = await snapshots.upload(files, exported, snapshot, self._beside, self._file_bytes())
-        self._bytes_total += size
+        self.uploaded_bytes += size
         self._log.info("archived a full snapshot", revision=position.revision, size_bytes=size)
         if not await self._beside(partial(listings.shows_snapshot, self._store, files.name, snapshot)):
             cause = f"{files.url} does not list the snapshot that this member has just uploaded"
@@ -525,7 +518,7 @@ class Archiver:
         if (found := await hashes.compute(self._node, self._backlog)) is not None:
             tag = self._surroundings.random_hex(4)
             size = await self._beside(partial(hashes.write, files, found, tag))
-            self._bytes_total += size
+            self.uploaded_bytes += size
             self.planner.hashed(self._node.timers.time(), found.position.mark.entry, found.steps)
 
     async def _record_step(self, files: TimelineFiles, step: ClockStep) -> None:

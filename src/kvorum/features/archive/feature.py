@@ -21,12 +21,26 @@ from kvorum.features.archive.surroundings import Surroundings, beside_loop
 from kvorum.features.host import Host
 from kvorum.proto.checkup_pb2 import VitalsResponse
 from kvorum.storage.layout import ARCHIVE_EMPTY_START_FILE, ARCHIVE_TIMELINE_FILE
+from kvorum.telemetry.metrics import COUNTER, GAUGE, Metric
 
 _LEAST_LAG_SECONDS: Final = 0.1
 _LISTING_SECONDS: Final = 5.0
 """For so long, an archive that does not respond delays a first start."""
 _FILE_TIME_ERROR_MS: Final = 20
 """The kernel takes the times of files from a clock that advances only with its ticks."""
+
+_FAILURES: Final = Metric(
+    "kvorum_archive_failures_total", COUNTER, "Failed attempts to use the archive.", since=""
+)
+_LAG: Final = Metric(
+    "kvorum_archive_lag_seconds",
+    GAUGE,
+    "Age of the oldest change that this member does not know to be restorable from the archive.",
+    since="",
+)
+_UPLOADED: Final = Metric(
+    "kvorum_archive_uploaded_bytes_total", COUNTER, "Bytes written to the archive.", since=""
+)
 
 
 @final
@@ -96,7 +110,7 @@ class Archive:
         marker = config.member_path / ARCHIVE_EMPTY_START_FILE
         if self._starts_empty:
             marker.touch()
-        self.archiver = Archiver(
+        archiver = self.archiver = Archiver(
             self._store,
             ArchiveOptions(
                 schedule, config.member_path / ARCHIVE_TIMELINE_FILE, self._log_written_ms, self._recipients
@@ -111,8 +125,10 @@ class Archive:
             precautions=Precautions(self._store, (config.member_path, config.wal_path), marker),
             recipient_check=RecipientCheck(self._store, self._recipients, node.position.member_id),
         )
-        self.archiver.bind(host.metrics)
-        host.services.add("archive", start=self.archiver.start_before_clients, stop=self.archiver.stop)
+        host.metrics.bind(_FAILURES, lambda: archiver.failures_total)
+        host.metrics.bind(_LAG, lambda: archiver.lag_seconds)
+        host.metrics.bind(_UPLOADED, lambda: archiver.uploaded_bytes)
+        host.services.add("archive", start=archiver.start_before_clients, stop=archiver.stop)
 
     def add_facts(self, checkup: VitalsResponse) -> None:
         checkup.archive_lag_seconds = self.archiver.lag_seconds

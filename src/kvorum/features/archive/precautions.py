@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Final, final
 
 from kvorum.features.archive import names
+from kvorum.features.archive.problems import KINDS
 from kvorum.features.archive.stores import ArchiveStore, FolderStore
 from kvorum.features.archive.surroundings import beside_loop, replace_text
-from kvorum.telemetry.problem_kinds import KINDS
 from kvorum.telemetry.problems import Problems
 
 _SHORTEST_SECONDS: Final = 0.25

@@ -11,10 +11,19 @@ from kvorum.features.audit.file import AuditFile
 from kvorum.features.audit.limits import AUDIT_WAIT_SECONDS
 from kvorum.features.audit.service import AuditService
 from kvorum.features.host import Host
+from kvorum.features.off import LOST_AUDIT_LINES
 from kvorum.proto.checkup_pb2 import VitalsResponse
 from kvorum.runtime.services import Services
 from kvorum.telemetry.log_outputs import STREAMS, RotatingFileOutput, RotationConfig
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problem_kinds import urgent
+
+KINDS: Final = {
+    "audit-log": urgent(
+        "The audit log loses lines",
+        "Free or repair the disk of --audit-log. Writing resumes with the next line.",
+    ),
+}
 
 
 def check_audit_flags(config: Config) -> RotationConfig:
@@ -50,7 +59,8 @@ class Audit:
         interceptor = AuditLog(file, host.calls.callers, host.calls.requests, node.lessor)
         node.leases.observe_expiry = interceptor.expiry
         AuditService(file, host.only_v2_has_users).install(host.ports.grpc)
-        host.metrics.bind("kvorum_audit_lost_lines_total", lambda: file.lost_total)
+        host.metrics.bind(LOST_AUDIT_LINES, lambda: file.lost_total)
+        node.problems.add_kinds(KINDS)
         node.problems.poll("audit-log", lambda: file.failure)
         node.problems.poll("log-rotation", lambda: file.output.cleanup_failure)
         return interceptor

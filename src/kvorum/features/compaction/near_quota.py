@@ -16,6 +16,7 @@ from kvorum.base.limits import HASH_POLL_SECONDS, NEAR_QUOTA_START_SHARE, NOSPAC
 from kvorum.features.compaction import limits
 from kvorum.features.compaction.history import HistorySizes
 from kvorum.features.compaction.prefixes import largest_prefix
+from kvorum.features.compaction.problems import KINDS
 from kvorum.features.compaction.waiting import WaitingWrites
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.runtime.callbacks import settle
@@ -80,6 +81,7 @@ class QuotaCompactor:
         self._surveyed_share = 0.0
         self._had_alarm = False
         self._is_in_reach = True
+        node.problems.add_kinds(KINDS)
         node.background_jobs.precedence.can_writes_wait = lambda: node.quota.delay is not None
 
     def start(self) -> None:

@@ -16,6 +16,7 @@ from typing import Final, Protocol, final
 
 from kvorum import errors
 from kvorum.base.duration import HOUR, Duration
+from kvorum.features.compaction.problems import KINDS
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.runtime.timers import Timers
 from kvorum.server.position import MemberPosition
@@ -112,6 +113,7 @@ class AutoCompaction:
         self._rule: Final = rule
         self._timers: Final = timers
         self._log: Final = log
+        problems.add_kinds(KINDS)
         self._problems: Final = problems
         self._last = 0
         """The revision of the last compaction."""

@@ -11,6 +11,7 @@ from kvorum.features.maintenance.learners import PromoteLearners
 from kvorum.features.maintenance.removal import RemoveUnreachable
 from kvorum.features.maintenance.space import Defragment, DisarmNoSpace
 from kvorum.features.maintenance.task import MaintenanceTask
+from kvorum.features.off import MAINTENANCE_ACTIONS, MAINTENANCE_FAILURES
 from kvorum.net.http1.server import HttpServer
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.tasks import Tasks
@@ -23,8 +24,8 @@ def install(host: Host) -> AutomaticMaintenance:
     maintenance = AutomaticMaintenance(host.config, host.node, host.raft, host.peers, host.log)
     maintenance.serve_note(host.ports.peer_http)
     tasks, bind = maintenance.tasks, host.metrics.bind
-    bind("kvorum_care_actions_total", lambda: {(one.action,): one.done_total for one in tasks})
-    bind("kvorum_care_failures_total", lambda: {(one.action,): one.failed_total for one in tasks})
+    bind(MAINTENANCE_ACTIONS, lambda: {(one.action,): one.done_total for one in tasks})
+    bind(MAINTENANCE_FAILURES, lambda: {(one.action,): one.failed_total for one in tasks})
     host.services.add("automatic maintenance", start=maintenance.start, stop=maintenance.stop)
     return maintenance
 

@@ -7,13 +7,19 @@ from typing import Final, final
 
 from kvorum.config.settings import Config, ConfigError
 from kvorum.features.host import Host
+from kvorum.features.off import RATE_LIMITED
 from kvorum.features.rate_limits.budgets import Budgets
 from kvorum.features.rate_limits.limit_file import Rules, read_rules
 from kvorum.features.rate_limits.limiter import CallLimiter
 from kvorum.net.http1.types import HttpRequest
 from kvorum.runtime.system.changing_files import TLS_FILES_CHECK_SECONDS, FileSource
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problem_kinds import RELOAD, urgent
 from kvorum.telemetry.problems import Problems
+
+KINDS: Final = {
+    "rate-limits": urgent("The file of --rate-limits is invalid", RELOAD),
+}
 
 
 @final
@@ -33,10 +39,11 @@ class RateLimits:
             host.log.info("loaded the rate limits", path=path, rules=len(rules))
 
         apply(self._rules)
+        host.node.problems.add_kinds(KINDS)
         follow = partial(_follow_file, path, self._rules, apply, host.log, host.node.problems)
         host.services.add_task("rate limits", follow)
         refused = budgets.refused
-        host.metrics.bind("kvorum_rate_limited_requests_total", lambda: {(k,): n for k, n in refused.items()})
+        host.metrics.bind(RATE_LIMITED, lambda: {(k,): n for k, n in refused.items()})
         return CallLimiter(budgets, host.calls.callers, is_v2_refresh or (lambda _: False))
 
 

@@ -1,6 +1,7 @@
 """The entry point of scrubs and of etcd's corruption checks, and the call of ``kvorumctl scrub``."""
 
 from functools import partial
+from typing import Final
 
 from kvorum.api.gate import SCRUB
 from kvorum.api.problem_messages import encodable
@@ -10,14 +11,28 @@ from kvorum.features.scrub.scrubber import Scrubber
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto.scrub_pb2 import ScrubResponse
 from kvorum.storage.wal.wal import Wal
+from kvorum.telemetry.metrics import COUNTER, GAUGE, Metric
 lazy from kvorum.features.scrub.corruption import CorruptionChecks
+
+_FINDINGS: Final = Metric(
+    "kvorum_damage_findings_total", COUNTER, "Findings of damage in the member's files.", since=""
+)
+_DURATION: Final = Metric("kvorum_scrub_duration_seconds", GAUGE, "How long the last scrub took.", since="")
+_LAST_SUCCESS: Final = Metric(
+    "kvorum_scrub_last_success_timestamp_seconds",
+    GAUGE,
+    "When the last complete scrub ended, or 0 before the first.",
+    since="",
+)
 
 
 def install(host: Host, wal: Wal) -> Scrubber:
     config, node, hand_over = host.config, host.node, host.leader_transfer.before_stop
     scrubber = Scrubber(config, node, host.raft, wal, host.peers.client, host.snapshots, hand_over, host.log)
     scrubber.install(host.ports.peer_http)
-    scrubber.bind(host.metrics)
+    host.metrics.bind(_FINDINGS, lambda: node.damage.found_total)
+    host.metrics.bind(_DURATION, lambda: scrubber.last_seconds)
+    host.metrics.bind(_LAST_SUCCESS, scrubber.last_success)
     scrubber.when_outvoted = host.v3.end_calls_for_data
     host.ports.grpc.stream(SCRUB, partial(_run, scrubber, config.name, host.v3), "server_stream")
     host.services.add("scrubber", start=scrubber.start, stop=scrubber.stop)

@@ -26,6 +26,7 @@ from kvorum.features.scrub.comparison import Agreement, PeerComparison
 from kvorum.features.scrub.digests import PATH, Digests
 from kvorum.features.scrub.files import FileCheck
 from kvorum.features.scrub.pace import Pace
+from kvorum.features.scrub.problems import KINDS
 from kvorum.net.http1.server import HttpServer
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.tasks import Tasks
@@ -40,7 +41,6 @@ from kvorum.storage.layout import SCRUB_FILE
 from kvorum.storage.wal.disk import Disk, OsDisk
 from kvorum.storage.wal.wal import Wal
 from kvorum.telemetry.logging import Logger, hex_id
-from kvorum.telemetry.metrics import Metrics
 
 _CHECK_SECONDS: Final = 60.0
 _GRACE_SECONDS: Final = 600.0
@@ -117,11 +117,12 @@ class Scrubber:
         self._wrong_parts: tuple[str, ...] = ()
         self._doubt = ""
         """Why the stored verdict is unknown, until a comparison has given a new one."""
-        self._seconds = 0.0
+        self.last_seconds = 0.0
         self._suspected_at = -math.inf
         self._digests.when_suspected = self._suspected
         self.when_outvoted: Callable[[], None] = lambda: None
         """Called when the member begins to refuse clients, to end their open calls."""
+        node.problems.add_kinds(KINDS)
         for kind in _PROBLEMS:  # so that the metric has each kind from the start
             self._node.problems.clear(kind)
         self._load()
@@ -130,14 +131,9 @@ class Scrubber:
         """Serve digests on the peer port. As a long poll, a digest stops when its client has left."""
         http.route("GET", PATH, self._digests.answer, max_body_bytes=limits.PEER_PROBE_BYTES, long_poll=True)
 
-    def bind(self, metrics: Metrics) -> None:
-        """Bind the metrics of damage and of scrubs."""
-        metrics.bind("kvorum_damage_findings_total", lambda: self._node.damage.found_total)
-        metrics.bind("kvorum_scrub_duration_seconds", lambda: self._seconds)
-        metrics.bind(
-            "kvorum_scrub_last_success_timestamp_seconds",
-            lambda: round(self._on_wall_clock(self._unchecked_since)) if self._has_succeeded else 0,
-        )
+    def last_success(self) -> int:
+        """Return the Unix time at which the last complete scrub ended, or 0."""
+        return round(self._on_wall_clock(self._unchecked_since)) if self._has_succeeded else 0
 
     def start(self) -> None:
         """Begin the schedule, once the member knows its cluster."""
@@ -259,7 +255,7 @@ class Scrubber:
                 self._unchecked_since, self._has_succeeded = self._now(), True
                 self._node.problems.clear("scrub-overdue")
             if not is_retry:
-                self._seconds = seconds
+                self.last_seconds = seconds
             self._plan(-math.inf if is_retry else began, needs_retry=bool(failures or agreement.difference))
             await self._save()
             self._are_files_checked = not failure

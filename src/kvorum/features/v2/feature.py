@@ -2,6 +2,7 @@
 
 import secrets
 import time
+from typing import Final
 
 from kvorum.api.membership_access import V2Auth
 from kvorum.features.host import Host
@@ -14,9 +15,18 @@ from kvorum.features.v2.members import MembersHandler
 from kvorum.features.v2.responses import V2Responses
 from kvorum.features.v2.stats import StatsHandlers
 from kvorum.storage.v2.paths import PREFIX
+from kvorum.telemetry.problem_kinds import Kind
 lazy from kvorum.features.v2.discovery import DiscoveryService, RateLimiter
 
 __all__ = ["install", "is_refresh"]
+
+KINDS: Final = {
+    "v2-tree": Kind(
+        "The member has missed v2 writes, so it refuses requests for v2 keys",
+        "Start the members that are down. etcd 3.5 and older cannot send their v2 tree, so if no member of "
+        "Kvorum has it, the refusals last until they are replaced.",
+    ),
+}
 
 
 def install(host: Host, auth: V2Auth) -> None:
@@ -60,6 +70,7 @@ def _install_api(host: Host, auth: V2Auth, responses: V2Responses) -> None:
     StatsHandlers(
         node.position, v2, node.cluster, host.peers.metrics, host.config.name, time.time_ns, node.timers.time
     ).install(http)
+    node.problems.add_kinds(KINDS)
     node.problems.poll(
         "v2-tree", lambda: "" if v2.is_complete else "no other member has sent its v2 tree yet"
     )

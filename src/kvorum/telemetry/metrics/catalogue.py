@@ -1,4 +1,6 @@
-"""All metrics that Kvorum can expose: name, type, labels, help text, buckets.
+"""The metrics of the core and of the proxies: name, type, labels, help text, buckets.
+
+A feature declares its metrics in its ``feature.py``, or in ``features/off.py`` if they exist while it is off.
 
 Names, types and labels are those of ``tests/facts/metrics.csv``, because users' dashboards and alerts depend
 on them. A test compares both, and the buckets with a scrape of etcd. The help texts are Kvorum's own.
@@ -539,15 +541,6 @@ _METRICS: Final = (
         "Calls that have begun.",
         labels=("grpc_method", "grpc_service", "grpc_type"),
     ),
-    Metric("kvorum_archive_failures_total", COUNTER, "Failed attempts to use the archive.", since=""),
-    Metric(
-        "kvorum_archive_lag_seconds",
-        GAUGE,
-        "Age of the oldest change that this member does not know to be restorable from the archive.",
-        since="",
-    ),
-    Metric("kvorum_archive_uploaded_bytes_total", COUNTER, "Bytes written to the archive.", since=""),
-    Metric("kvorum_audit_lost_lines_total", COUNTER, "Lines that are missing in the audit log.", since=""),
     Metric(
         "kvorum_admissions_total",
         COUNTER,
@@ -572,28 +565,6 @@ _METRICS: Final = (
         GAUGE,
         "The release of Kvorum, and its commit if that is known, as labels; always 1.",
         ("commit", "version"),
-        since="",
-    ),
-    Metric(
-        "kvorum_care_actions_total",
-        COUNTER,
-        "Completed actions of automatic maintenance.",
-        ("action",),
-        since="",
-    ),
-    Metric(
-        "kvorum_care_failures_total",
-        COUNTER,
-        "Failed actions of automatic maintenance.",
-        ("action",),
-        since="",
-    ),
-    Metric("kvorum_damage_findings_total", COUNTER, "Findings of damage in the member's files.", since=""),
-    Metric("kvorum_scrub_duration_seconds", GAUGE, "How long the last scrub took.", since=""),
-    Metric(
-        "kvorum_scrub_last_success_timestamp_seconds",
-        GAUGE,
-        "When the last complete scrub ended, or 0 before the first.",
         since="",
     ),
     Metric(
@@ -628,13 +599,6 @@ _METRICS: Final = (
     Metric("kvorum_history_seconds", GAUGE, "Age of the oldest uncompacted change (0 if unknown).", since=""),
     Metric("kvorum_quota_alarm", GAUGE, "1 while the cluster has a NOSPACE alarm.", since=""),
     Metric("kvorum_quota_used_bytes", GAUGE, "Bytes of data that count towards the quota.", since=""),
-    Metric(
-        "kvorum_rate_limited_requests_total",
-        COUNTER,
-        "Requests that --rate-limits has refused, by the kind of the limit.",
-        ("kind",),
-        since="",
-    ),
     Metric("kvorum_memory_budget_bytes", GAUGE, "Memory for all pools of buffers and queues.", since=""),
     Metric(
         "kvorum_memory_pool_closed_connections_total",
@@ -677,4 +641,3 @@ _METRICS: Final = (
 )
 
 CATALOGUE: Final = {metric.name: metric for metric in _METRICS}
-"""All metrics, by name."""

@@ -2,8 +2,8 @@
 
 Packages on the hot path keep plain integers and `Histogram` objects, without locks. `Metrics` knows where to
 read each value (`bind`) and writes the Prometheus text format 0.0.4 itself. The Prometheus client library
-would append ``_total`` to names that etcd has without it, and takes ten times as long. Names, types, labels
-and buckets come from ``catalogue.py``. Only bound metrics are exposed.
+would append ``_total`` to names that etcd has without it, and takes ten times as long. Only bound metrics
+are exposed.
 """
 
 from collections.abc import Callable, Mapping
@@ -14,7 +14,7 @@ from kvorum.telemetry.metrics.buckets import Histogram
 from kvorum.telemetry.metrics.catalogue import CATALOGUE, HISTOGRAM, Metric
 
 type Labels = tuple[str, ...]
-"""Label values, in the alphabetical order of the label names in the catalogue."""
+"""Label values, in the alphabetical order of the label names."""
 
 
 type MetricValue = float | Histogram
@@ -36,19 +36,19 @@ class Metrics:
         self._sources: dict[str, Source] = {}
         self._texts: dict[str, _MetricText] = {}
 
-    def bind(self, name: str, source: Source) -> None:
-        """Expose a metric of the catalogue.
+    def bind(self, metric: Metric | str, source: Source) -> None:
+        """Expose a metric. Each can be bound once.
 
         Args:
-            name: The metric's name. Each metric can be bound once.
+            metric: A feature's declaration, or a name in the catalogue.
             source: The histogram, or a function called at each scrape. It returns the value or, for a metric
-                with
-                labels, the values by label values.
+                with labels, the values by label values.
         """
-        assert name in CATALOGUE, f"{name} is not in the catalogue"
-        assert name not in self._sources, f"{name} is bound already"
-        self._sources[name] = source
-        self._texts[name] = _MetricText(CATALOGUE[name])
+        if isinstance(metric, str):
+            metric = CATALOGUE[metric]
+        assert metric.name not in self._sources, f"{metric.name} is bound already"
+        self._sources[metric.name] = source
+        self._texts[metric.name] = _MetricText(metric)
 
     def bound(self) -> frozenset[str]:
         """Return the names of the exposed metrics."""
