@@ -125,7 +125,7 @@ class StreamPeers:
 
     def start(self) -> None:
         """Serve the other members, and connect to them."""
-        self.maintenance.serve_note(self.http)
+        self.maintenance.install(self.http)
         self.maintenance.start()
         self.transport.start(self.http)
         self._v2_tree.start(self.http)

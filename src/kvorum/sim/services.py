@@ -148,7 +148,7 @@ class SimulatedApi:
         self._methods.intercept(Interceptors(Meter(), [RequestChecks(node.position, node.cluster, gate)]))
         api = v3_api(node, gate)
         install_data(self, node, api, limits.MAX_TXN_OPS)
-        locks.serve(self, node, api, limits.MAX_TXN_OPS)
+        locks.install_services(self, node, api, limits.MAX_TXN_OPS)
         install_administration(self, node, api, cast("PasswordHasher", PlainPasswords()), log)
         self._streams: Final = api.streams
 

@@ -283,6 +283,7 @@ class Archiver:
             return
         node, self._checked = self._node, self._read_clock()
         now = node.timers.time()
+        # The planner has promised that nothing is due before ``_rests_until``, unless its inputs change.
         is_due = now >= self._rests_until or node.memory.archive.used >= self._enough_bytes
         if is_due or now >= self._decided_at + _LONGEST_REST_SECONDS or self._inputs() != self._decided_on:
             self._decide()

@@ -33,7 +33,11 @@ class Kept(NamedTuple):
 
 @final
 class Backlog:
-    """Batches without a gap. If its pool is full, it drops the oldest ones."""
+    """Batches without a gap. If its pool is full, it drops the oldest ones, but never the last.
+
+    Invariant: ``_kept + _deferred`` has exactly the entries ``first..last``, and a batch is deferred only
+    behind a kept one. So ``first`` can ignore the deferred batches, and all other readers encode them first.
+    """
 
     def __init__(self, pool: Pool) -> None:
         self._pool: Final = pool

@@ -45,12 +45,10 @@ class Span:
 
     @property
     def start(self) -> Position:
-        """The first state."""
         return self.snapshots[0].position
 
     @property
     def end(self) -> Position:
-        """The last state."""
         return self.changes[-1].end if self.changes else self.start
 
 

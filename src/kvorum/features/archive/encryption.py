@@ -33,7 +33,6 @@ class _Interruptible(io.BytesIO):
     """pyrage holds the GIL, for about 25 ms with a file of 8 MiB. A method in Python lets the loop run."""
 
     def read(self, size: int | None = -1, /) -> bytes:
-        """Return the next bytes."""
         return super().read(size)
 
 
@@ -62,7 +61,6 @@ class Recipients:
         self.public_keys: Final = sorted(set(map(str, self._keys)))
 
     def encrypt(self, data: bytes) -> bytes:
-        """Return an age file with the data."""
         encrypted = io.BytesIO()
         self._age.encrypt_io(_Interruptible(data), encrypted, self._keys)
         return encrypted.getvalue()

@@ -77,8 +77,6 @@ class ChangesFile(NamedTuple):
 
 
 class FullSnapshot(NamedTuple):
-    """A full snapshot."""
-
     position: Position
     tag: str
     """A random part of the name, because two members may write the same state with different bytes."""
@@ -89,7 +87,6 @@ class FullSnapshot(NamedTuple):
         return f"{SNAPSHOTS}/{self._own_name()}"
 
     def block(self, number: int) -> str:
-        """Return the name of a block."""
         return f"{BLOCKS}/{self._own_name()}/{number:06}"
 
     def _own_name(self) -> str:
@@ -132,7 +129,6 @@ def _rest(position: Position) -> str:
 
 
 def mark_of(index: int, request: bytes) -> Mark:
-    """Return the mark of an entry."""
     return Mark(index, hashlib.sha256(request).hexdigest()[:16])
 
 

@@ -137,8 +137,6 @@ class UploadChanges(NamedTuple):
 
 
 class UploadSnapshot(NamedTuple):
-    """Upload a full snapshot."""
-
     timeline: str
 
 
@@ -175,8 +173,6 @@ JOB_OF: Final[dict[type, Work]] = {
 
 @dataclass
 class _Attempts:
-    """The state of one job."""
-
     began: float | None = None
     """When the running attempt began."""
     failures: int = 0
@@ -322,6 +318,7 @@ class Planner:
         due: list[Action] = []
         if self.is_attached and self._is_snapshot_turn(at) and not self._jobs[Work.CHANGES].failures:
             due.append(UploadSnapshot(self.listing.timeline))
+        # Members that only follow leave the removal to the uploader and the leader, unless they must retry.
         may_remove = self.state is not State.FOLLOWING or not at.rank or self._jobs[Work.RETENTION].failures
         if may_remove and (kept := self._retention.due(at.now)):
             due.append(RemoveExpired(self.listing.timeline, kept))
@@ -358,7 +355,6 @@ class Planner:
         return is_new or self._snapshot.position.mark.entry > self._hashed_entry
 
     def failures(self, at: Situation) -> dict[Work, str]:
-        """Return the cause of each job that fails at present."""
         causes = {job: attempts.cause for job, attempts in self._jobs.items() if attempts.failures}
         patience = _PATIENCE * self._schedule.max_lag_seconds
         for job in (Work.LISTING, Work.CHANGES):
@@ -436,7 +432,7 @@ class Planner:
             attempts.failures, attempts.cause = attempts.failures + 1, cause
         if job in (Work.LISTING, Work.CHANGES):
             if cause is not None:
-                self._quiet_since = inf
+                self._quiet_since = inf  # this member may have missed an upload, so its wait begins anew
                 self._jobs[Work.LISTING].not_before = now + _LEADER_WAIT * lag
             elif job is Work.LISTING:
                 self._step = _Step.UPLOAD
@@ -472,6 +468,7 @@ class Planner:
         seen = self.listing if self.is_attached else None
         tip = seen.tip if seen else None
         last = seen.snapshots[-1] if seen and seen.snapshots else None
+        # No changes lead across a gap, so a snapshot from before it protects nothing after it.
         if last is not None and (tip is None or last.position.mark.entry <= tip.base):
             last = None
         if last != self._snapshot or tip is None:
@@ -482,8 +479,9 @@ class Planner:
             self.unprotected_since = None
             age_ms, interval = at.wall_ms - last.position.time_ms, self._schedule.snapshot_seconds
             if tip.end.mark.entry <= last.position.mark.entry:
-                due_at = inf
+                due_at = inf  # nothing has changed since the snapshot
             elif age_ms > -_FUTURE_MS:
+                # Whatever the clocks say, the snapshot existed when this member first saw it.
                 due_at = max(at.now, min(self._snapshot_seen_at, at.now - age_ms / 1000) + interval)
         elif self.unprotected_since is None:
             self.unprotected_since = at.waiting_since or at.now

@@ -131,7 +131,6 @@ class FailureReports:
         self._problems.update("archive-note", "; ".join(self._unsaved.values()))
 
     def gap(self, after: Position, now: float) -> None:
-        """Report that the member has continued its timeline after a gap."""
         cause = f"no member has kept the changes after {after}"
         line = "the archive has a gap: no member has kept the entries"
         self._report_loss("archive-gap", cause, now, line, after=str(after))

@@ -67,8 +67,6 @@ _CREDENTIALS_REQUEST: Final = re.compile(
 
 
 class S3Cause(NamedTuple):
-    """Why a request has failed."""
-
     text: str
     may_pass: bool = False
     """Whether the same request may succeed without an operator's help."""

@@ -137,7 +137,6 @@ class FolderStore:
             sync_path(folder.parent)
 
     def get(self, name: str) -> bytes | None:
-        """Return a file; None if it does not exist."""
         with self._errors(), suppress(FileNotFoundError):
             return (self.root / name).read_bytes()
         if not is_dir(self.root):
@@ -145,7 +144,6 @@ class FolderStore:
         return None
 
     def folders(self) -> list[str]:
-        """Return the folders at the top."""
         with self._errors():
             self.root.parent.stat()
             return [entry.name for entry in _entries(self.root) if entry.is_dir()]
@@ -238,7 +236,6 @@ class ObjectStore:
         """Do nothing: a prefix exists with its first file."""
 
     def put(self, name: str, data: bytes) -> None:
-        """Write a file durably."""
         with_checksum = self._sends_checksum
         cause = self._put(name, data, with_checksum)
         if cause is not None and cause.is_invalid_request:
@@ -259,7 +256,6 @@ class ObjectStore:
         return None
 
     def get(self, name: str) -> bytes | None:
-        """Return a file; None if it does not exist."""
         with self._errors("s3:GetObject"):
             try:
                 return self._store.get(name).bytes().to_bytes()
@@ -335,19 +331,15 @@ class RetryingStore:
         self._warned_at: Final[dict[str, float]] = {}
 
     def create(self) -> None:
-        """Create the archive's own folder."""
         self._retry(self._store.create)
 
     def put(self, name: str, data: bytes) -> None:
-        """Write a file durably."""
         self._retry(partial(self._store.put, name, data))
 
     def get(self, name: str) -> bytes | None:
-        """Return a file; None if it does not exist."""
         return self._retry(partial(self._store.get, name))
 
     def folders(self) -> list[str]:
-        """Return the folders at the top."""
         return self._retry(self._store.folders)
 
     def names(self, folder: str, start: str) -> list[str]:
@@ -355,7 +347,6 @@ class RetryingStore:
         return self._retry(partial(self._store.names, folder, start))
 
     def delete(self, names: Sequence[str]) -> None:
-        """Delete files, also if they do not exist."""
         self._retry(partial(self._store.delete, names))
 
     def _retry[T](self, request: Callable[[], T]) -> T:

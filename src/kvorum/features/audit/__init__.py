@@ -7,6 +7,5 @@ The member that a client has called writes the line.
     routes.py      the lines of HTTP requests: the v2 API and the discovery service
     lines.py       the JSON of callers and keys
     file.py        collects lines, and writes them in a thread
-    search.py      finds the newest lines about some keys
-    service.py     ``kvorumpb.Audit``
+    search.py      ``kvorumpb.Audit``, which finds the newest lines about some keys
 """

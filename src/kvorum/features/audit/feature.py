@@ -9,7 +9,7 @@ from kvorum.config.settings import Config
 from kvorum.features.audit.calls import AuditLog
 from kvorum.features.audit.file import AuditFile
 from kvorum.features.audit.limits import AUDIT_WAIT_SECONDS
-from kvorum.features.audit.service import AuditService
+from kvorum.features.audit.search import AuditService
 from kvorum.features.host import Host
 from kvorum.features.off import LOST_AUDIT_LINES
 from kvorum.proto.checkup_pb2 import VitalsResponse
@@ -51,7 +51,7 @@ class Audit:
         except OSError as error:
             raise FlagError(f"--audit-log: cannot open {path}: {error.strerror}") from None
         self._file: Final = AuditFile(output, asyncio.get_running_loop(), log)
-        services.add("audit log", stop=self._close)
+        services.add("audit log", stop=self._stop)
 
     def install(self, host: Host) -> AuditLog:
         """Return the interceptor."""
@@ -70,7 +70,7 @@ class Audit:
             checkup.lost_audit_lines = self._file.lost_total
             checkup.audit_loss_age_seconds = self._file.seconds_since_loss
 
-    async def _close(self) -> None:
+    async def _stop(self) -> None:
         """Write the last lines, and wait until the disk has them."""
         self._file.close()
         await asyncio.to_thread(self._file.wait_closed, AUDIT_WAIT_SECONDS)

@@ -45,12 +45,10 @@ class AuditFile:
 
     @property
     def lost_total(self) -> int:
-        """The number of lines that are missing in the file."""
         return self._dropped + self._unwritten
 
     @property
     def seconds_since_loss(self) -> float:
-        """The time since a line was last lost."""
         return time.monotonic() - self._lost_at
 
     def add(self, fields: str) -> None:

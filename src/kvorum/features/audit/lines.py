@@ -32,7 +32,6 @@ def text_field(name: str, text: str) -> str:
 
 
 def caller_fields(caller: Caller) -> str:
-    """Return the fields that name a caller."""
     if not caller.audit_fields:
         names = text_field("user", caller.user) + text_field("certificate", caller.certificate)
         via = ',"via":"console"' if caller.is_console else ""

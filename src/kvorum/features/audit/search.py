@@ -1,24 +1,34 @@
-"""Finds the newest matching lines in the audit files of a member. This blocks, so it runs in a thread.
+"""The service ``kvorumpb.Audit``, which finds the newest matching lines in the audit files of a member.
 
-The thread shares the interpreter lock with the event loop. So it reads small blocks, looks for a few texts
-first, and parses only the lines that have one.
+A search blocks, so it runs in a thread, which shares the interpreter lock with the event loop. It therefore
+reads small blocks, looks for a few texts first, and parses only the lines that have one.
 """
 
+import asyncio
 import json
+import threading
 import time
 from base64 import b64decode
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, final
 
+from kvorum import errors
+from kvorum.api.gate import OWN_SERVICES
+from kvorum.api.v3.service import Methods
 from kvorum.base.key_range import prefix_end
 from kvorum.base.limits import AUDIT_SEARCH_LINES
 from kvorum.base.time_search import EARLIEST_MS
 from kvorum.base.utc import time_text
 from kvorum.features.audit import limits
+from kvorum.features.audit.file import AuditFile
 from kvorum.features.audit.lines import DELETE, PLAIN
 from kvorum.features.audit.routes import V2_LINE
+from kvorum.net.grpc.small_requests import parse_small
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto.audit_pb2 import AuditSearchRequest, AuditSearchResponse
+from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.telemetry.log_outputs import blocks_from_end
 
 _BLOCK_BYTES: Final = 32 * 1024
@@ -106,6 +116,7 @@ class AuditSearch:
             return False
         start, last = _bytes_of(keys, "key"), _bytes_of(keys, "end")
         end: bytes | None
+        # A key that the line has cut (``key_bytes``, ``end_bytes``) stands for all keys that begin with it.
         if last:
             end = None if last == b"\0" else prefix_end(last) if "end_bytes" in keys else last
         else:
@@ -115,3 +126,43 @@ class AuditSearch:
 
 def _bytes_of(keys: dict[str, Any], name: str) -> bytes:
     return keys[name].encode() if name in keys else b64decode(keys.get(name + "_base64", ""))
+
+
+@final
+class AuditService:
+    """Searches this member's audit log.
+
+    ``hides_v2`` returns true while only the v2 API has users: then nothing proves that a caller is root.
+    """
+
+    def __init__(self, file: AuditFile, hides_v2: Callable[[], bool]) -> None:
+        self._file: Final = file
+        self._hides_v2: Final = hides_v2
+        self._running = 0
+
+    def install(self, methods: Methods) -> None:
+        methods.unary(OWN_SERVICES + "Audit/Search", self._search)
+
+    def _search(self, call: UnaryCall, body: bytes) -> None:
+        request, file = parse_small(AuditSearchRequest, body), self._file
+        if self._running >= limits.AUDIT_SEARCHES:
+            raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
+        search = AuditSearch(request, with_v2=not self._hides_v2())
+        found = in_own_thread(partial(_run, search, file, file.written()), "audit-search", daemon=True)
+        self._running += 1
+        found.add_done_callback(partial(self._answer, call))
+
+    def _answer(self, call: UnaryCall, found: asyncio.Future[bytes]) -> None:
+        self._running -= 1
+        error = found.exception()
+        if error is None:
+            call.when_writable(partial(call.reply, found.result()), len(found.result()))
+        else:
+            call.fail(errors.UNKNOWN, f"the audit log cannot be read: {error}")
+
+
+def _run(search: AuditSearch, file: AuditFile, written: threading.Event) -> bytes:
+    written.wait(limits.AUDIT_WAIT_SECONDS)
+    response = search.run(file.output.paths())
+    response.lost = file.lost_total
+    return response.SerializeToString()

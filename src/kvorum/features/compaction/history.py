@@ -55,6 +55,7 @@ class HistorySizes:
             if count >= _STEP_RECORDS or read_bytes >= STEP_BYTES:
                 self._position = packed
                 return False
+            # A compaction keeps the tombstones of its own revision, so only the next one frees them.
             if main > self._last_main:
                 self._add(self._last_main + 1, self._tombstone_bytes)
                 self._last_main, self._tombstone_bytes = main, 0

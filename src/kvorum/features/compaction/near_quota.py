@@ -45,7 +45,11 @@ _SURVEY_SECONDS: Final = 600.0
 
 
 def bytes_to_free(quota: int, used: int, history: int, needed: int, *, has_alarm: bool) -> float:
-    """Return how many bytes of history to discard now. A waiting write has the size ``needed``."""
+    """Return how many bytes of history to discard now. A waiting write has the size ``needed``.
+
+    ``used = live + history``, and a compaction frees only history. So the result is 0 if the live data alone
+    reaches the ceiling: watchers would lose their history, and writes would still not fit.
+    """
     live = used - history
     if live >= quota * limits.NEAR_QUOTA_BACK_OFF_SHARE:
         return 0
@@ -85,12 +89,10 @@ class QuotaCompactor:
         node.background_jobs.precedence.can_writes_wait = lambda: node.quota.delay is not None
 
     def start(self) -> None:
-        """Begin the checks."""
         self._note_live(0)  # until it is measured
         self._checks = self._tasks.spawn(self._run())
 
     def stop(self) -> None:
-        """Propose no more compactions."""
         for task in (self._checks, self._survey):
             if task is not None:
                 task.cancel()
@@ -141,7 +143,7 @@ class QuotaCompactor:
         revision, compacted = store.revision, store.compact_revision
         while not self._history.step(revision):
             await self._wait_for_turn()
-        if store.compact_revision != compacted:
+        if store.compact_revision != compacted:  # ``used`` is from before that compaction
             return
         history = min(self._history.total_bytes, used)
         self._note_live(used - history)
@@ -189,6 +191,7 @@ class QuotaCompactor:
         node.quota.delay = self._waiting.delay if share < limits.NEAR_QUOTA_BACK_OFF_SHARE else None
         if self._survey is not None and not self._survey.done():
             return
+        # Each problem ends below the share at which it begins, so that it does not flap.
         if share < limits.LIVE_DATA_CRITICAL_SHARE - limits.NEAR_QUOTA_GAIN_SHARE:
             node.problems.clear("quota-live-data-critical")
         if abs(share - self._surveyed_share) >= limits.NEAR_QUOTA_GAIN_SHARE:

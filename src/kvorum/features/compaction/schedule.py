@@ -124,7 +124,6 @@ class AutoCompaction:
         self._timers.call_later(self._rule.seconds, self._check)
 
     def stop(self) -> None:
-        """Start no more compactions."""
         self._stopped = True
 
     def _check(self) -> None:

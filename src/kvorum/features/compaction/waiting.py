@@ -55,7 +55,6 @@ class WaitingWrites:
         return partial(self._add, cost_bytes, through or node.proposer.propose)
 
     def refuse_all(self, error: errors.EtcdError) -> None:
-        """Answer all waiting writes with an error."""
         while self._writes:
             self._refuse(self._take(), error)
 

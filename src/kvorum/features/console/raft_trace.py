@@ -78,7 +78,6 @@ class RaftTracer:
         self._log_key = None  # the reader needs a state
 
     def remove(self, reader: TraceReader) -> None:
-        """Send nothing more to a reader."""
         self._readers.pop(reader, None)
 
     def observe(self, messages: Sequence[Message]) -> None:

@@ -46,11 +46,9 @@ class RecentPast:
         self._stopped = False
 
     def start(self) -> None:
-        """Begin to record."""
         self._tick()
 
     def stop(self) -> None:
-        """Stop the timer."""
         self._stopped = True
 
     def samples(self, run: int, after_ms: int) -> bytes:

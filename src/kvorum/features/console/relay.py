@@ -98,7 +98,6 @@ class MemberConsole:
         return _command(_origin(urls[0])) if urls and self._tls_info.asks_for_certificates else ""
 
     def install(self) -> None:
-        """Register the routes."""
         http = self._ports.http
         http.route("*", ROOT, self._relay, max_body_bytes=limits.CALL_BYTES, long_poll=True, stream_body=True)
         http.route("*", ROOT.rstrip("/"), lambda request: self._redirect(request) or NOT_FOUND)
@@ -118,8 +117,8 @@ class MemberConsole:
         if self._idle_timer is not None:
             self._idle_timer.cancel()
         self._client.close()
-        self._process.end()
-        await self._process.wait_ended()
+        self._process.stop()
+        await self._process.wait_stopped()
 
     def _advice(self, request: bytes) -> bytes:
         """Return the page for a browser that uses plain HTTP. Without a certificate, it can get no other."""
@@ -180,7 +179,7 @@ class MemberConsole:
         if self._idle_timer is not None:
             self._idle_timer.cancel()
         if not self._open_requests:
-            self._idle_timer = asyncio.get_running_loop().call_later(limits.IDLE_SECONDS, self._process.end)
+            self._idle_timer = asyncio.get_running_loop().call_later(limits.IDLE_SECONDS, self._process.stop)
 
 
 @final
@@ -199,10 +198,10 @@ class _ConsoleProcess:
     async def url(self) -> Url:
         """Return where the process listens, and start it if necessary. Raises OSError."""
         async with self._starting:
-            self._end_if_unreachable()
+            self._stop_if_unreachable()
             if self._url is None:
                 loop = asyncio.get_running_loop()
-                await self.wait_ended()
+                await self.wait_stopped()
                 await asyncio.sleep(self._next_start - loop.time())
                 self._next_start = loop.time() + limits.RESTART_SECONDS
                 self._task = loop.create_task(self._run())
@@ -211,21 +210,21 @@ class _ConsoleProcess:
                 raise OSError("the console has not started")
             return self._url
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """Kill the process, if it runs."""
         if self._task is not None and self._url is not None:
             self._url = None
             self._task.cancel()
 
-    async def wait_ended(self) -> None:
+    async def wait_stopped(self) -> None:
         """Wait until the process has ended, and its sockets are removed."""
         if self._task is not None:
             await asyncio.wait([self._task])
 
-    def _end_if_unreachable(self) -> None:
+    def _stop_if_unreachable(self) -> None:
         """Kill the process if a cleaner of temporary files has removed its socket."""
         if self._url is not None and not os.path.exists(self._url.address):
-            self.end()
+            self.stop()
 
     async def _run(self) -> None:
         async with AsyncExitStack() as stack:

@@ -28,7 +28,6 @@ class InspectService:
         self._streams: Final = streams
 
     def install(self, methods: Methods) -> None:
-        """Register the handlers."""
         methods.unary(INSPECT + "Samples", self._samples)
         methods.unary(INSPECT + "RevisionAt", self._revision_at)
         methods.stream(INSPECT + "TraceRaft", self._trace_raft, "server_stream")

@@ -71,7 +71,6 @@ class CheckupService:
         self._instance: Final = secrets.randbits(64) or 1
 
     def install(self, methods: Methods) -> None:
-        """Register the handler."""
         methods.stream(OWN_SERVICES + "Checkup/Vitals", self._vitals, "server_stream")
 
     async def _vitals(self, call: StreamCall) -> None:

@@ -62,7 +62,6 @@ class LoadCounter(Interceptor):
         self._reported: Final[dict[RowKey, None]] = {}
 
     def next_second(self) -> None:
-        """Begin a new table."""
         self.tables.append(LoadTable())
         self._reported.clear()
 

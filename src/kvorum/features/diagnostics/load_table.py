@@ -28,7 +28,6 @@ class Counts:
         self.requests = self.refused = self.received = self.sent = self.watches = 0
 
     def add(self, other: Counts) -> None:
-        """Add the counts of another row."""
         self.address = other.address or self.address
         self.is_estimate |= other.is_estimate
         self.requests += other.requests

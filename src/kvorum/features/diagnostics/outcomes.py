@@ -84,7 +84,6 @@ class WorkOutcomes(Interceptor):
         self.running: Final[dict[CallRecord, None]] = {}
 
     def next_second(self) -> None:
-        """Begin new counts."""
         self.current = defaultdict(SecondOfWork)
         self.seconds.append((self._clock(), self.current))
 
@@ -119,7 +118,6 @@ class WorkOutcomes(Interceptor):
             self.count_failure(call, how, error)
 
     def end(self, call: CallRecord) -> None:
-        """Count the outcome of a call."""
         if not call.weight and not call.code and isinstance(call, UnaryCall):
             return
         self.running.pop(call, None)
@@ -166,7 +164,6 @@ class WorkOutcomes(Interceptor):
 
 
 def client_text(name: str, host: str) -> str:
-    """Return the description of a client in a report."""
     host = "a Unix socket" if host in ("", "@") else host[:_TEXT_CHARACTERS]
     return f"{name[:_TEXT_CHARACTERS]} at {host}" if name else host
 

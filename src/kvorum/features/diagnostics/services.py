@@ -1,5 +1,6 @@
 """The services of the package ``kvorumpb`` that show what etcd's API does not."""
 
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Final, final
@@ -14,11 +15,14 @@ from kvorum.net.grpc.small_requests import parse_small
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import timing_pb2
-from kvorum.proto.space_pb2 import SizesRequest
+from kvorum.proto.space_pb2 import SizesRequest, SizesResponse
 from kvorum.proto.versions_pb2 import LastChangeRequest, LastChangeResponse
+from kvorum.runtime.scheduler import scheduler_of
+from kvorum.runtime.tasks import checkpoint
+from kvorum.runtime.timers import pause
 from kvorum.server.clocks.revision_clock import RevisionClock
 from kvorum.server.reads.reader import Reader
-lazy from kvorum.features.diagnostics.sizes import sizes
+lazy from kvorum.storage.mvcc.maintenance.sizes import SizeWalk
 
 _LONGEST_VARINT: Final = 10
 
@@ -35,7 +39,6 @@ class TimingService:
         self._revisions: Final = revisions
 
     def install(self, methods: Methods) -> None:
-        """Register the handlers."""
         methods.unary(TIMING + "Slow", lambda call, _: call.reply(self._slow.response()))
         methods.unary(TIMING + "RevisionTimes", self._revision_times)
 
@@ -61,7 +64,6 @@ class SpaceService:
     streams: LongLivedStreams
 
     def install(self, methods: Methods) -> None:
-        """Register the handler."""
         methods.stream(SIZES, self._sizes, "server_stream")
 
     async def _sizes(self, call: StreamCall) -> None:
@@ -70,7 +72,7 @@ class SpaceService:
             key, end = request.key or b"\0", request.range_end
             self.gate.check_range(call, key, end)
             with call.keeping(len(key) + len(end)):
-                async with aclosing(sizes(self.reader, key, end, call.connection)) as steps:
+                async with aclosing(_walk(self.reader, key, end, call.connection)) as steps:
                     async for step in steps:
                         self.gate.check_range(call, key, end)  # the user may have lost the permission
                         call.queue_pieces([step.SerializeToString()])
@@ -90,7 +92,6 @@ class VersionsService:
     reader: Reader
 
     def install(self, methods: Methods) -> None:
-        """Register the handler."""
         methods.unary(OWN_SERVICES + "Versions/LastChange", self._last_change)
 
     def _last_change(self, call: UnaryCall, body: bytes) -> None:
@@ -99,3 +100,15 @@ class VersionsService:
             self.gate.check_range(call, request.key, b"")
         revision = self.reader.view().unchanged_since(request.key, request.revision)
         call.reply(LastChangeResponse(revision=revision).SerializeToString())
+
+
+async def _walk(reader: Reader, key: bytes, range_end: bytes, owner: object) -> AsyncGenerator[SizesResponse]:
+    """Yield the sizes of the keys in the range of a request. Each item is one step in the lane ``long``."""
+    end = None if range_end == b"\0" else range_end or key + b"\0"
+    walk = SizeWalk(reader.store, key, end)
+    while not walk.is_done:
+        await checkpoint(scheduler_of(reader.timers).long, owner)
+        if reader.store.must_wait():
+            await pause(reader.timers, limits.HASH_POLL_SECONDS)
+        else:
+            yield walk.step()

@@ -118,12 +118,10 @@ class SlowCalls(Interceptor):
         return self if path.startswith(V2_KEYS) else None
 
     def start(self) -> None:
-        """Begin to look for slow calls."""
         self._position.when_ticked.append(self._check_without_timer)
         self.move()
 
     def stop(self) -> None:
-        """Stop the timer."""
         self._stopped = True
 
     def move(self) -> None:
@@ -186,7 +184,6 @@ class SlowCalls(Interceptor):
             self._keep(self._describe_v3(call, now))
 
     def response(self) -> bytes:
-        """Return the SlowResponse."""
         now = self._timers.time()
         rest = SlowResponse(threshold_seconds=self._threshold_seconds, total=self._total)
         for call, described, answered in self._unread:

@@ -64,7 +64,6 @@ def overlaid(periods: Periods, began: float, ended: float, steps: Container[int]
 
 
 def seconds_of(periods: Periods) -> list[float]:
-    """Return the seconds of each step."""
     seconds = [0.0] * len(STEPS)
     for start, end, step in periods:
         seconds[step] += end - start

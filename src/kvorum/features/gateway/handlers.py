@@ -172,7 +172,6 @@ class JsonGateway:
         self._document: HttpResponse | None = None
 
     def install(self, http: HttpServer) -> None:
-        """Register the routes."""
         late_import = WebSocketImport()
         for service, methods in ROUTES.items():
             found = POOL.FindServiceByName(service)

@@ -19,7 +19,6 @@ _HTTP_STATUS: Final = {
 
 
 def error_text(code: int, message: str) -> bytes:
-    """Return the JSON object of an error."""
     body = {"error": message, "code": code, "message": message, "details": []}
     return json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode()
 
@@ -35,7 +34,6 @@ def stream_error_response(code: int, message: str) -> HttpResponse:
 
 
 def error_response(code: int, message: str) -> HttpResponse:
-    """Return an error response."""
     headers: tuple[tuple[str, str], ...] = (APPLICATION_JSON,)
     if code == errors.UNAUTHENTICATED:
         headers = (APPLICATION_JSON, ("WWW-Authenticate", message))

@@ -121,7 +121,6 @@ class LoopbackConnection(asyncio.Transport):
         """Do nothing: the windows limit what the server sends."""
 
     def is_closing(self) -> bool:
-        """Return whether the connection has ended."""
         return self._closed
 
     def pause_reading(self) -> None:
@@ -131,7 +130,6 @@ class LoopbackConnection(asyncio.Transport):
         """Do nothing."""
 
     def can_write_eof(self) -> bool:
-        """Return False: the connection is closed as a whole."""
         return False
 
     def close(self) -> None:

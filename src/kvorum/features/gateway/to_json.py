@@ -160,7 +160,6 @@ class _Input:
             raise ValueError("a message ends within a field")
 
     def number(self) -> int:
-        """Read a varint."""
         value = shift = 0
         while True:
             if self._at == len(self._part):
@@ -174,7 +173,6 @@ class _Input:
             shift += 7
 
     def take(self, size: int) -> bytes:
-        """Read ``size`` bytes."""
         self.position += size
         self.work += size
         parts = [self._part[self._at : self._at + size]]

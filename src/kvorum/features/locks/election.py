@@ -60,8 +60,6 @@ class _Leader:
 @final
 @dataclass(kw_only=True, eq=False)
 class ElectionService:
-    """Handles Campaign, Proclaim, Leader, Observe, Resign."""
-
     responder: Responder
     reader: Reader
     queues: Queues
@@ -72,7 +70,6 @@ class ElectionService:
     """The leaders that Observe calls have read and not yet sent, by key and revision."""
 
     def install(self, server: Methods) -> None:
-        """Register the service's methods."""
         server.unary("/v3electionpb.Election/Campaign", self.campaign)
         server.unary("/v3electionpb.Election/Proclaim", self.proclaim)
         server.unary("/v3electionpb.Election/Leader", self.leader)

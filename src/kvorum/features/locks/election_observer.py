@@ -153,6 +153,8 @@ class Leadership:
         was_empty = not self._queue
         is_full = self._queued_bytes + len(kv) > self._max_queue_bytes
         is_full = is_full or len(self._queue) >= limits.ELECTION_OBSERVER_QUEUE_VALUES
+        # An observer that is too far behind loses its queue, and reads the newest value from the store. One
+        # that holds nothing always gets the value, so it advances even while the pool is full.
         if (self._queue and is_full) or ((self._queue or self._taken) and self._kept.pool.is_full):
             self._queue.clear()
             self._queued_bytes = 0
@@ -165,7 +167,6 @@ class Leadership:
 
     @property
     def queued(self) -> int:
-        """The number of queued values."""
         return len(self._queue)
 
     def take(self) -> LeaderValue | None:

@@ -13,10 +13,10 @@ from kvorum.server.node import Node
 
 
 def install(host: Host) -> None:
-    serve(host.ports.grpc, host.node, host.v3, host.config.max_txn_ops)
+    install_services(host.ports.grpc, host.node, host.v3, host.config.max_txn_ops)
 
 
-def serve(methods: Methods, node: Node, v3: V3Api, max_txn_ops: int) -> None:
+def install_services(methods: Methods, node: Node, v3: V3Api, max_txn_ops: int) -> None:
     """Add both services to a table of methods, which may be the simulator's."""
     queues, responder, blocking = (
         Queues(local_client(node, v3.gate, max_txn_ops)),

@@ -34,15 +34,12 @@ ERR_SESSION_EXPIRED: Final = known_error(errors.UNKNOWN, "mutex: session is expi
 @final
 @dataclass(kw_only=True, eq=False)
 class LockService:
-    """Handles Lock and Unlock."""
-
     responder: Responder
     writes: Writes
     queues: Queues
     blocking_calls: BlockingCalls
 
     def install(self, server: Methods) -> None:
-        """Register the service's methods."""
         server.unary("/v3lockpb.Lock/Lock", self.lock)
         server.unary("/v3lockpb.Lock/Unlock", self.unlock)
 

@@ -22,7 +22,7 @@ from kvorum.telemetry.logging import Logger
 
 def install(host: Host) -> AutomaticMaintenance:
     maintenance = AutomaticMaintenance(host.config, host.node, host.raft, host.peers, host.log)
-    maintenance.serve_note(host.ports.peer_http)
+    maintenance.install(host.ports.peer_http)
     tasks, bind = maintenance.tasks, host.metrics.bind
     bind(MAINTENANCE_ACTIONS, lambda: {(one.action,): one.done_total for one in tasks})
     bind(MAINTENANCE_FAILURES, lambda: {(one.action,): one.failed_total for one in tasks})
@@ -57,7 +57,9 @@ class AutomaticMaintenance:
         """Each task, and whether it is on. ``Config.has_maintenance`` must hold if one is."""
         self._running: Final[list[asyncio.Task[None]]] = []
 
-    def serve_note(self, http: HttpServer) -> None:
+    def install(self, http: HttpServer) -> None:
+        """Serve the note from which the other members learn this one's priority."""
+
         def priority() -> int:
             return self.leadership.claim if self._running else 0
 
@@ -68,6 +70,5 @@ class AutomaticMaintenance:
         self._running.extend(spawn(task.run()) for task, is_on in self.tasks.items() if is_on)
 
     def stop(self) -> None:
-        """Begin no further action."""
         while self._running:
             self._running.pop().cancel()

@@ -67,11 +67,9 @@ class TakeLeadership(MaintenanceTask):
             known = (self._id, of_leader.member_id)
             others = [voter for voter in node.cluster.voters() if voter.id not in known]
             notes = await self._peers.of_all(others)
-            if (
-                self._may_ask(of_leader, notes)
-                and self._term == self._raft.term
-                and self._position.leader == known[1]
-            ):
+            # An election may have happened while the notes were on their way.
+            is_current = self._term == self._raft.term and self._position.leader == of_leader.member_id
+            if self._may_ask(of_leader, notes) and is_current:
                 await self._ask(of_leader)
 
     def _is_needed(self) -> bool:
@@ -94,6 +92,7 @@ class TakeLeadership(MaintenanceTask):
 
     def _may_ask(self, of_leader: Note, others: Sequence[Note]) -> bool:
         now = self._node.timers.time()
+        # Of members with the same priority, only the one with the lowest ID asks.
         if any((note.priority, -note.member_id) > (self.priority, -self._id) for note in others):
             return False
         calm_at = max(map(self._end_of_restart_loop, (of_leader, *others)))

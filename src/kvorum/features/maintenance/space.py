@@ -98,7 +98,7 @@ class DisarmNoSpace(MaintenanceTask):
         if is_raised and self._disarmed_at > -math.inf:
             is_back = node.timers.time() - self._disarmed_at < limits.NOSPACE_RETURN_SECONDS
             self._factor = min(2 * self._factor, limits.NOSPACE_MAX_WAIT_FACTOR) if is_back else 1
-            self._disarmed_at = -math.inf
+            self._disarmed_at = -math.inf  # so that each return counts once
         if not self._is_steady(is_raised and await self._is_caught_up() and self._has_room(), self._factor):
             return
         request = AlarmRequest(

@@ -15,8 +15,6 @@ from kvorum.telemetry.logging import Logger
 
 
 class MaintenanceTask(ABC):
-    """One kind of automatic maintenance."""
-
     action: ClassVar[str]
     """The name in metrics and log lines. With hyphens, it is the kind of problem while the action fails."""
 
@@ -73,7 +71,6 @@ class MaintenanceTask(ABC):
         return node.timers.time() - began < node.options.election_seconds * MAINTENANCE_LAG_SHARE
 
     def _has_alarm(self, member_id: int, kind: int = NONE) -> bool:
-        """Return whether a member has an alarm of this kind, or of any kind."""
         return any(alarm.memberID == member_id for alarm in self._node.alarms.of(kind))
 
     def _done(self, message: str, reason: str, **fields: object) -> None:

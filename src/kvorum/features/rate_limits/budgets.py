@@ -36,7 +36,6 @@ class Budget:
         self._filled_at = now
 
     def has_room(self, now: float) -> bool:
-        """Return whether one more request is allowed."""
         seconds = now - self._filled_at
         if seconds > 0:
             self._filled_at = now

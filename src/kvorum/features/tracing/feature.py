@@ -13,5 +13,5 @@ def install(config: Config, services: Services) -> Traces:
         config.distributed_tracing_instance_id,
         config.distributed_tracing_sampling_rate / MILLION,
     )
-    services.add("tracing", stop=traces.close)
+    services.add("tracing", stop=traces.stop)
     return traces

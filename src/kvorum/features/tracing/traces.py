@@ -156,7 +156,7 @@ class Traces(Interceptor):
                 self._tracer.start_span(name, parent, attributes=attributes, start_time=start).end(end)
         span.end(end)
 
-    async def close(self) -> None:
+    async def stop(self) -> None:
         """Send the last spans. If the collector does not answer soon, they are lost."""
         sending = in_own_thread(self._provider.shutdown, "kvorum-tracing", daemon=True)
         await asyncio.wait([sending], timeout=TRACE_CLOSE_SECONDS)

@@ -36,8 +36,6 @@ type Operation = Callable[[HttpRequest, str], Awaitable[HttpResponse]]
 
 @final
 class AuthHandlers:
-    """Handles the routes below ``/v2/auth``."""
-
     def __init__(
         self, responses: V2Responses, credentials: Credentials, access: V2Access, reads: LongReads
     ) -> None:

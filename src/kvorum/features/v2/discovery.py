@@ -46,8 +46,6 @@ _NANOSECONDS: Final = 1_000_000_000
 
 @final
 class RateLimiter:
-    """Limits the rate of new tokens."""
-
     def __init__(self, burst: int, seconds_per_token: float, clock: Callable[[], float]) -> None:
         self._burst: Final = burst
         self._rate: Final = 1 / seconds_per_token

@@ -153,7 +153,6 @@ class LongPoll:
         self.wake()
 
     def remove(self) -> None:
-        """Stop watching."""
         self._watcher.remove()
         self._polls.open.pop(self, None)
         self._request.on_cancel = None

@@ -48,13 +48,11 @@ class MembersHandler:
         self._leader: Final = leader
 
     def install(self, http: HttpServer) -> None:
-        """Register the routes."""
         for path in (PREFIX, PREFIX + "/"):
             http.route(_METHODS, path, self)
         http.route(("GET", "HEAD"), "/v2/machines", self.machines)
 
     def __call__(self, request: HttpRequest) -> Coroutine[Any, Any, HttpResponse] | HttpResponse:
-        """Handle a request below ``/v2/members``."""
         if request.method != "GET":
             return self._change(request)
         try:
@@ -172,6 +170,7 @@ def _peer_urls(body: bytes) -> list[str]:
     if value is not None and not isinstance(value, dict):
         struct = 'struct { PeerURLs []string "json:\\"peerURLs\\"" }'
         raise ValueError(f"json: cannot unmarshal {kind_of(value)} into Go value of type {struct}")
+    # As in Go's decoder, the case of a name does not matter, and the last of equal names counts.
     found = [item for name, item in (value or {}).items() if name.lower() == "peerurls" and item is not None]
     urls = found[-1] if found else []
     where = "into Go struct field .peerURLs of type"

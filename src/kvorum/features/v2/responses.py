@@ -24,8 +24,6 @@ KEYS: Final = "/1"
 
 @final
 class V2Responses:
-    """Builds the responses of one member."""
-
     def __init__(self, position: MemberPosition, cluster_id: int) -> None:
         self._position: Final = position
         self._before_index: Final = (

@@ -48,17 +48,14 @@ class StatsHandlers:
         self._started: Final = clock()
 
     def install(self, http: HttpServer) -> None:
-        """Register the routes."""
         http.route("GET", PREFIX + "/store", self.store)
         http.route("GET", PREFIX + "/self", self.self_stats)
         http.route("GET", PREFIX + "/leader", self.leader)
 
     def store(self, request: HttpRequest) -> HttpResponse:
-        """Return the store's counters."""
         return HttpResponse(200, self._v2.stats_json(), (APPLICATION_JSON,))
 
     def self_stats(self, request: HttpRequest) -> HttpResponse:
-        """Return this member's name, state and leader."""
         position = self._position
         state = "StateLeader" if position.is_leader else "StateFollower"
         leader = hex_id(position.leader) if position.leader else ""

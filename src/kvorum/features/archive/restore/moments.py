@@ -62,7 +62,11 @@ class _State(NamedTuple):
 
 
 def find(timeline: ArchivedTimeline, target: Target, warn: Callable[[str], None] = lambda _: None) -> Moment:
-    """Return the moment of a target. Raises ArchiveError."""
+    """Return the moment of a target. Raises ArchiveError.
+
+    A time can fit several states: ``again`` if a clock showed it more than once, and ``late`` if changes were
+    recorded after they were made. A guess could restore the wrong data, so that raises TwoAnswersError.
+    """
     by_names = timeline.span_at(target)
     if not target.time_ms or not timeline.spans:
         if by_names is None:

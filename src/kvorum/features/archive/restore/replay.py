@@ -32,8 +32,6 @@ _READ_AHEAD: Final = 8
 
 
 class StepProgress(Protocol):
-    """Shows how far a step is."""
-
     def add(self, amount: int = 1) -> None:
         """Count what was done."""
 
