@@ -7,12 +7,8 @@ from collections.abc import Sequence
 import pytest
 
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.features.scrub.corruption import (
-    WHOLE_CLUSTER,
-    CorruptionChecks,
-    find_corrupt,
-    without_wrong_hashes,
-)
+from kvorum.features.scrub.corruption import WHOLE_CLUSTER, CorruptionChecks, find_corrupt
+from kvorum.features.scrub.hashes import Vote, without_wrong_hashes
 from kvorum.proto.rpc_pb2 import CompactionRequest, PutRequest
 from kvorum.server.maintenance.background_jobs import Hashes
 from kvorum.server.maintenance.peer_hashes import NoHash, PeerHash, PeerHashes
@@ -38,7 +34,13 @@ pytestmark = pytest.mark.portable
     ],
 )
 def test_the_majority_decides(hashes: dict[int, int], members: int, corrupt: list[int]) -> None:
-    assert find_corrupt(hashes, members) == corrupt
+    assert find_corrupt(hashes, range(1, members + 1)) == corrupt
+
+
+def test_neither_a_learner_nor_a_silent_voter_completes_a_majority() -> None:
+    data = {1: "own", 2: "other", 4: "other"}
+    assert Vote(data, voters={1, 2, 3}).majority == []
+    assert Vote(data | {3: "other"}, voters={1, 2, 3}).majority == [2, 4, 3]
 
 
 class Members(UnexpectedRequests):

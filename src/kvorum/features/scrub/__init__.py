@@ -6,6 +6,7 @@
 | ``files.py`` | has a helper process read the member's files (``file_process.py``) |
 | ``digests.py`` | hashes this member's data at a low priority, also for the other members |
 | ``comparison.py`` | asks the other members, and decides which side is wrong |
+| ``hashes.py`` | the requests for hashes and the vote, which the corruption checks use as well |
 | ``pace.py`` | the rests between slices of work |
 | ``record.py`` | the file with the schedule and a found difference |
 | ``corruption.py`` | etcd's corruption checks, which raise the alarm CORRUPT |

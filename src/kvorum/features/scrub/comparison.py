@@ -7,16 +7,16 @@ from a log index between two of this member's must have a revision between those
 Members of etcd have no digests, and only send the hash of their keys.
 """
 
-import asyncio
 import json
 from collections.abc import Sequence
+from contextlib import closing
 from typing import Final, NamedTuple, final
 
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.errors import EtcdError
-from kvorum.features.scrub.corruption import without_wrong_hashes
 from kvorum.features.scrub.digests import NO_KEYS, PATH, Digest, Digests, NoDigestError, parse_digest
+from kvorum.features.scrub.hashes import HashRequests, Vote, without_wrong_hashes
 from kvorum.runtime.timers import pause
 from kvorum.server.checks.state_hash import USERS, V2_KEYS
 from kvorum.server.maintenance.peer_hashes import NoHash, PeerHash, PeerHashes, PeerRequests
@@ -135,15 +135,10 @@ class PeerComparison:
         store, now = self._node.store, self._node.timers.time
         assert not store.must_wait(), "a comparison begins between two entries"
         revision, index, began = store.revision, store.applied.index, now()
-        asking = {asyncio.create_task(self._ask(member, revision, index)): member for member in others}
-        try:
+        with closing(HashRequests[_Answer]()) as requests:
+            requests.send(others, lambda member: self._ask(member, revision, index))
             own = await self._digests.of(revision, index)
-            await asyncio.wait(asking, timeout=_LEAST_WAIT_SECONDS + _SLOWER_FACTOR * (now() - began))
-            late = "it has not responded in time"
-            return own, [task.result() if task.done() else NoHash(one, late) for task, one in asking.items()]
-        finally:
-            for task in asking:
-                task.cancel()
+            return own, await requests.responses(_LEAST_WAIT_SECONDS + _SLOWER_FACTOR * (now() - began))
 
     async def _ask(self, member: MemberInfo, revision: int, index: int) -> _Answer:
         node, client, seconds = self._node, self._client, _REQUEST_SECONDS
@@ -207,24 +202,20 @@ class PeerComparison:
         cluster = self._node.cluster
         assert cluster.local_id not in found, "a member counts once toward a majority"
         voters = {voter.id for voter in cluster.voters()}
-        groups: dict[_Difference, list[int]] = {(): [cluster.local_id]}
-        missing = []
-        for member_id, result in found.items():
-            if isinstance(result, str):
-                missing.append(f"{self._names([member_id])}: {result}")
-            else:
-                groups.setdefault(result, []).append(member_id)
-        equal = groups.pop(())
+        missing = [f"{self._names([one])}: {why}" for one, why in found.items() if isinstance(why, str)]
+        compared = {one: result for one, result in found.items() if not isinstance(result, str)}
+        vote = Vote[_Difference]({cluster.local_id: (), **compared}, voters)
+        equal = vote.groups.pop(())
         texts = []
-        for difference, members in groups.items():
+        for difference, members in vote.groups.items():
             parts, names = tuple(part for part, _ in difference), self._names(members)
-            if len(voters.intersection(members)) > max(len(voters) // 2, 1):
+            if members == vote.majority and len(voters) > 1:  # a lone voter may be the wrong one itself
                 if USERS not in parts and other_users.intersection(members):
                     parts += (USERS,)
                 wrong = f"its data differs from that of {names}, which agree, in the {' and '.join(parts)}"
                 return Agreement(len(equal) - 1, outvoted=wrong, parts=parts)
             texts.append(f"the data of {names} differs from this member's in the {' and '.join(parts)}")
-        is_confirmed = len(voters.intersection(equal)) > len(voters) // 2
+        is_confirmed = equal == vote.majority
         failure = "" if is_confirmed or not missing else f"cannot compare with {'; '.join(missing)}"
         return Agreement(len(equal) - 1, is_confirmed, difference="; ".join(texts), failure=failure)
 

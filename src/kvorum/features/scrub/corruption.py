@@ -10,17 +10,17 @@ There are three checks:
 
 While the alarm is active, no member applies operations on keys (``state/apply/alarms.py``). So the alarm must
 have no other cause than damaged data. Two hashes are comparable only if both members have compacted at the
-same revision. ``storage/mvcc/maintenance/hash.py`` lists the other exceptions, and `_WRONG_HASHES` the
+same revision. ``storage/mvcc/maintenance/hash.py`` lists the other exceptions, and ``hashes.py`` the
 releases of etcd that report a wrong hash. Source: etcd ``server/etcdserver/corrupt.go``.
 """
 
-import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import closing
 from typing import Final, final
 
 from kvorum.base.duration import Duration
-from kvorum.cluster.forward import PeerHttpClient
 from kvorum.errors import EtcdError
+from kvorum.features.scrub.hashes import HashRequests, Vote, without_wrong_hashes
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.runtime.timers import pause
 from kvorum.server.damage import CorruptionError
@@ -35,7 +35,6 @@ from kvorum.server.maintenance.peer_hashes import (
 )
 from kvorum.server.maintenance.precedence import ATTEMPTS
 from kvorum.server.node import Node
-from kvorum.server.versions.cluster_version import Version, ask_versions, parse_version
 from kvorum.state import request_numbers
 from kvorum.storage.mvcc.maintenance.hash import HashKvJob, HashKvResult
 from kvorum.storage.mvcc.store import Store
@@ -47,9 +46,6 @@ _NO_HASH: Final = {
     COMPACTED: "cannot fetch hash from remote peer; local member is behind",
     OTHER_CLUSTER: "cluster ID mismatch",
 }
-_WRONG_HASHES: Final = (Version(3, 5, 5), Version(3, 5, 10))
-"""From the first release to before the second, etcd stores a wrong hash if a restart interrupts a compaction
-(etcd issue 15919)."""
 _LASTING_FAILURES: Final = 2
 """So many incomplete checks in a row are a problem. A single one may meet a restart."""
 _SLOWER_FACTOR: Final = 10
@@ -58,47 +54,15 @@ WHOLE_CLUSTER: Final = 0
 """The member ID of the alarm if there is no majority with equal data."""
 
 
-def find_corrupt(hashes: Mapping[int, int], members: int) -> list[int]:
-    """Return the members whose hash differs from that of a majority.
+def find_corrupt(hashes: Mapping[int, int], members: Collection[int]) -> list[int]:
+    """Return the IDs in ``hashes`` that a majority outvotes, or WHOLE_CLUSTER if they differ without one.
 
-    Args:
-        hashes: the known hashes by member ID.
-        members: the size of the cluster.
-
-    Returns:
-        The IDs; WHOLE_CLUSTER if the hashes differ and no majority is equal.
+    As in etcd, all ``members`` vote, including learners.
     """
-    by_hash: dict[int, list[int]] = {}
-    for member_id, value in hashes.items():
-        by_hash.setdefault(value, []).append(member_id)
-    if len(by_hash) < 2:
+    vote = Vote(hashes, members)
+    if len(vote.groups) < 2:
         return []
-    largest = max(by_hash.values(), key=len)
-    if len(largest) <= members // 2:
-        return [WHOLE_CLUSTER]
-    return [member_id for member_id in hashes if member_id not in largest]
-
-
-async def without_wrong_hashes(
-    own_hash: int, peers: Sequence[PeerHash], client: PeerHttpClient, log: Logger
-) -> list[PeerHash]:
-    """Leave out members whose hash differs and whose release may report a wrong one, or is unknown."""
-    different = [peer.member for peer in peers if peer.hash != own_hash]
-    versions = await ask_versions(different, client, log)
-    first, fixed = _WRONG_HASHES
-    left_out = []
-    for member_id, said in versions.items():
-        try:
-            is_reliable = said is not None and not first <= parse_version(said.server) < fixed
-        except ValueError:
-            is_reliable = False
-        if not is_reliable:
-            left_out.append(member_id)
-            log.warn(
-                "ignored a different compaction hash: this release of etcd may report a wrong one",
-                {"peer-id": hex_id(member_id), "version": said and said.server},
-            )
-    return [peer for peer in peers if peer.member.id not in left_out]
+    return [one for one in hashes if one not in vote.majority] if vote.majority else [WHOLE_CLUSTER]
 
 
 @final
@@ -147,6 +111,13 @@ class CorruptionChecks:
 
     async def _hash(self) -> HashKvResult:
         return await self._background_jobs.hashes.hash_kv(0)
+
+    def _by_member(self, own: HashKvResult, peers: Sequence[PeerHash]) -> dict[int, int]:
+        return {self._position.member_id: own.hash} | {peer.member.id: peer.hash for peer in peers}
+
+    def _member_ids(self, asked: Sequence[PeerHash | NoHash]) -> list[int]:
+        """Return the cluster as it was when it was asked, since members may have left."""
+        return [self._position.member_id, *(peer.member.id for peer in asked)]
 
     def _raise_alarm(self, member_id: int) -> None:
         """Raise the alarm for a member, without waiting for its entry to be applied. Raises EtcdError."""
@@ -234,8 +205,7 @@ class CorruptionChecks:
             )
         if different:
             comparable = [peer for peer in answers if peer.compact_revision == own.compact_revision]
-            hashes = {self._position.member_id: own.hash} | {peer.member.id: peer.hash for peer in comparable}
-            found = find_corrupt(hashes, len(asked) + 1)
+            found = find_corrupt(self._by_member(own, comparable), self._member_ids(asked))
             corrupt += [different[0].member.id] if found == [WHOLE_CLUSTER] else found
         for member_id in dict.fromkeys(corrupt):
             self._raise_alarm(member_id)
@@ -244,40 +214,34 @@ class CorruptionChecks:
 
     async def _hash_everywhere(self) -> tuple[HashKvResult, list[PeerHash | NoHash]]:
         """Return the hashes of all members. Begin again if a compaction has come between them."""
-        began = self._timers.time()
+        timers = self._timers
+        began = timers.time()
         own = await self._hash()
-        seconds = self._timeout.seconds + _SLOWER_FACTOR * (self._timers.time() - began)
-        asked = await self._ask_others(own.hash_revision, seconds)
-        for _ in range(ATTEMPTS - 1):
-            if not any(self._has_compacted_since(own, peer) for peer in asked):
-                break
-            own, asked = await self._hash_at_once(seconds)
+        seconds = self._timeout.seconds + _SLOWER_FACTOR * (timers.time() - began)
+        peers = PeerHashes(self._client, self._cluster.id, self._log, timeout_seconds=seconds)
+        with closing(HashRequests[PeerHash | NoHash]()) as requests:
+
+            def ask_others(revision: int) -> None:
+                requests.send(
+                    self._cluster.others(), lambda one: peers.ask_when_applied(one, revision, timers)
+                )
+
+            def hash_at_once(store: Store) -> HashKvJob:
+                """Ask when this member's hash begins, because it may never fit between two compactions."""
+                ask_others(store.revision)
+                return store.hash_kv_job()
+
+            ask_others(own.hash_revision)
+            asked = await requests.responses()
+            for _ in range(ATTEMPTS - 1):
+                if not any(self._has_compacted_since(own, peer) for peer in asked):
+                    break
+                own = await self._background_jobs.hashes.run(hash_at_once)
+                asked = await requests.responses()
         reason = "a compaction has come between the hashes at each attempt"
         return own, [
             NoHash(one.member, reason) if self._has_compacted_since(own, one) else one for one in asked
         ]
-
-    async def _ask_others(self, revision: int, seconds: float) -> list[PeerHash | NoHash]:
-        peers = PeerHashes(self._client, self._cluster.id, self._log, timeout_seconds=seconds)
-        return await asyncio.gather(
-            *(peers.ask_when_applied(one, revision, self._timers) for one in self._cluster.others())
-        )
-
-    async def _hash_at_once(self, seconds: float) -> tuple[HashKvResult, list[PeerHash | NoHash]]:
-        """Ask the others when this member's hash begins, because it may never fit between two compactions."""
-        asking: list[asyncio.Task[list[PeerHash | NoHash]]] = []
-
-        def begin(store: Store) -> HashKvJob:
-            if asking:  # the hash has given way
-                asking.pop().cancel()
-            asking.append(asyncio.create_task(self._ask_others(store.revision, seconds)))
-            return store.hash_kv_job()
-
-        try:
-            return await self._background_jobs.hashes.run(begin), await asking[0]
-        finally:
-            for task in asking:
-                task.cancel()
 
     def _has_compacted_since(self, own: HashKvResult, peer: PeerHash | NoHash) -> bool:
         if isinstance(peer, NoHash):
@@ -366,8 +330,8 @@ class CorruptionChecks:
             fields = {"leader-id": leader["leader-id"], "peer-id": hex_id(peer.member.id), "reason": reason}
             log.warn("Skipped peer's hash", {"number-of-peers": len(peers), **fields})
         comparable = await without_wrong_hashes(own.hash, comparable, self._client, log)
-        hashes = {self._position.member_id: own.hash} | {peer.member.id: peer.hash for peer in comparable}
-        corrupt = find_corrupt(hashes, len(peers) + 1)
+        hashes = self._by_member(own, comparable)
+        corrupt = find_corrupt(hashes, self._member_ids(peers))
         for member_id in corrupt:
             self._raise_alarm(member_id)
             ids = {"peer-ids": hex_id(member_id), "peer-hash": hashes.get(member_id)}
