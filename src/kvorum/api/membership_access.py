@@ -110,5 +110,4 @@ class CallCredentials:
         return next((value for key, value in self._call.request.fields if key == name), None)
 
     def extra_info(self, name: str) -> Any:
-        """Return a property of the transport."""
         return self._call.connection.extra_info(name)

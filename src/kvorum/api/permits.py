@@ -38,7 +38,6 @@ class Permits:
         self._calls[call] = refuses
 
     def remove(self, call: UnaryCall | StreamCall) -> None:
-        """Undo ``add``."""
         self._calls.pop(call, None)
 
     @contextmanager

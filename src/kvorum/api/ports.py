@@ -185,7 +185,6 @@ class Ports:
         listener.start(only_overflow=True)
 
     def serve_clients(self) -> None:
-        """Start answering clients."""
         assert self._clients is not None, "bound before"
         for url in self.client_urls:
             traffic = (
@@ -214,7 +213,6 @@ class Ports:
         await asyncio.gather(*(one.shutdown(grace_seconds) for one in bound))
 
     async def shutdown_peers(self, grace_seconds: float) -> None:
-        """Close the peer port."""
         if self._peers is not None:
             await self._peers.shutdown(grace_seconds)
         if self._room_check is not None:

@@ -55,7 +55,6 @@ class KeySet:
     __slots__ = ("_blocks", "_groups", "_lasts", "_size", "covered")
 
     def __init__(self) -> None:
-        """Create an empty set."""
         self.covered: Covered | None = None
         """Set if the keys of a lease were compared with very many permissions."""
         self._blocks: list[list[bytes]] = []
@@ -327,12 +326,10 @@ def name_of(number: int) -> bytes:
 
 
 def number_of(name: bytes) -> int:
-    """Return the number with this name."""
     return int.from_bytes(name, "big", signed=True)
 
 
 def numbers_of(names: list[bytes]) -> list[int]:
-    """Return the number with each name."""
     return list(unpack(f">{len(names)}q", b"".join(names)))
 
 

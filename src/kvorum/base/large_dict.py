@@ -50,7 +50,6 @@ class LargeDict[Value]:
         del self.parts[hash(key) & MASK][key]
 
     def get(self, key: bytes) -> Value | None:
-        """Return the value of a key, or None."""
         return self.parts[hash(key) & MASK].get(key)
 
     def values_of(self, keys: Iterable[bytes]) -> list[Value]:
@@ -63,7 +62,6 @@ class LargeDict[Value]:
         return self.parts[hash(key) & MASK].pop(key, None)
 
     def items(self) -> Iterator[tuple[bytes, Value]]:
-        """Yield all keys with their values."""
         return chain.from_iterable([part.items() for part in self.parts])
 
     def clear_gradually(self) -> None:

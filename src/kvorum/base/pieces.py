@@ -76,13 +76,11 @@ class PieceWriter:
         return memory_of(self._pieces[-1]) - size
 
     def finish(self) -> list[Piece]:
-        """Return the pieces of everything that has been added."""
         self.end_piece()
         return self._pieces
 
 
 def memory_of(piece: Piece) -> int:
-    """Return the memory that a piece needs."""
     return len(piece) if isinstance(piece, bytes) else piece.memory_bytes
 
 

@@ -11,17 +11,14 @@ from pathlib import Path
 
 
 def exists(path: str | Path) -> bool:
-    """Return whether a path leads to anything."""
     return _mode(path) != 0
 
 
 def is_dir(path: str | Path) -> bool:
-    """Return whether a path leads to a directory."""
     return stat.S_ISDIR(_mode(path))
 
 
 def is_file(path: str | Path) -> bool:
-    """Return whether a path leads to a regular file."""
     return stat.S_ISREG(_mode(path))
 
 

@@ -51,8 +51,6 @@ class BackendTable(Protocol):
 
 
 class BackendTables(Protocol):
-    """The tables of the backend."""
-
     def table(self, name: bytes) -> BackendTable:
         """Return the table with this name; create it if it does not exist."""
 
@@ -70,7 +68,6 @@ class MemoryTable:
         return self.records.get(key)
 
     def put(self, key: bytes, value: bytes, is_adjacent: bool = False) -> None:
-        """Set the value of a key."""
         assert 0 < len(key) <= _MAX_KEY_BYTES, "LMDB rejects this key"
         self.records[key] = value
 
@@ -86,8 +83,6 @@ class MemoryTable:
 
 @final
 class MemoryTables:
-    """Tables in memory."""
-
     def __init__(self) -> None:
         self.tables: Final[dict[bytes, MemoryTable]] = {}
 

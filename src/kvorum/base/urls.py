@@ -44,7 +44,6 @@ class Url:
 
     @property
     def port(self) -> str:
-        """The port, as text."""
         return self._host_and_port()[1]
 
     def _host_and_port(self) -> tuple[str, str]:

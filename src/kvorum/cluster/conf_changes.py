@@ -191,7 +191,6 @@ def adding(member: MemberInfo) -> Change:
 
 
 def removing(member_id: int, *, may_return: bool = False, fork: tuple[int, int] | None = None) -> Change:
-    """Return the change that removes a member."""
     return Change(CONF_CHANGE_REMOVE_NODE, member_id, may_return=may_return, fork=fork)
 
 
@@ -201,7 +200,6 @@ def updating(member: MemberInfo) -> Change:
 
 
 def promoting(member_id: int) -> Change:
-    """Return the change that promotes a learner to a voter."""
     return Change(CONF_CHANGE_ADD_NODE, member_id, MemberInfo(member_id, ()), is_promotion=True)
 
 

@@ -187,7 +187,6 @@ class Cluster:
         return self.members.get(self.local_id)
 
     def member(self, member_id: int) -> MemberInfo | None:
-        """Return a member by its ID, or None."""
         return self.members.get(member_id)
 
     def listed(self) -> list[MemberInfo]:
@@ -396,7 +395,6 @@ class Cluster:
             self._cluster_table.put(V2_MEMBERS_KEY, json_text(sorted(self.publishes_by_v2)).encode())
 
     def check_invariants(self) -> None:
-        """Assert the invariants of the class."""
         assert not self.removed & self.members.keys(), "a removed member is still listed"
         assert self._stored() == self.applied, "the backend's members differ from those in memory"
         assert self.is_learner == (self.local is not None and self.local.is_learner)

@@ -139,7 +139,6 @@ def read_renewal(status: int, body: bytes, lease_id: int) -> int | None:
 
 
 def encode_renewals(lease_ids: list[int], ttls: list[int | None]) -> bytes:
-    """Encode the response to a batch of renewals."""
     return b"".join(
         delimited(_LEASE_TAG, _ID_TAG + varint(one) + _TTL_TAG + varint(RENEW_SINGLY if ttl is None else ttl))
         for one, ttl in zip(lease_ids, ttls, strict=True)

@@ -66,7 +66,6 @@ class RequestIdGenerator:
         return self._high << 14 | self._low
 
     def next_varint(self) -> bytes:
-        """Return the next ID as a varint."""
         self._low = low = self._low + 1 & 0x3FFF
         if not low:
             self._set_high(self._high + 1)

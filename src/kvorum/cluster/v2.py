@@ -71,7 +71,6 @@ class V2Members:
         return {name: node.created_index for name, node in nodes if node is not None}
 
     def member_added(self, member: MemberInfo) -> None:
-        """Add a member."""
         path = f"{_MEMBERS}/{hex_id(member.id)}/raftAttributes"
         try:
             self._store.create(path, False, _raft_attributes(member))
@@ -105,7 +104,6 @@ class V2Members:
                 self._store.create(path, False, _raft_attributes(member))
 
     def version_set(self, version: str) -> None:
-        """Store the cluster's version."""
         with suppress(V2Error):
             self._store.set(_VERSION, False, version)
 
@@ -116,7 +114,6 @@ class V2Members:
                 self._store.delete(path, True, True)
 
     def clear_version(self) -> None:
-        """Remove the cluster's version."""
         with suppress(V2Error):
             self._store.delete(_VERSION, False, False)
 

@@ -95,7 +95,6 @@ class FeatureGates:
                         self._set.setdefault(name, self.given[group])
 
     def is_enabled(self, name: str) -> bool:
-        """Return whether a feature is on."""
         return self._set.get(name, GATES[name].default)
 
     def changed(self) -> list[str]:

@@ -259,7 +259,6 @@ class Config:
     """No flag: whether an embedded member keeps comparing its peers with the cluster's members."""
 
     def value(self, name: str) -> Value:
-        """Return the value of any flag, by name."""
         return self.values[name]
 
     def is_given(self, name: str) -> bool:
@@ -328,7 +327,6 @@ class Config:
 
     @property
     def features(self) -> FeatureGates:
-        """The feature gates."""
         return FeatureGates(self.feature_gates)
 
     @property
@@ -381,7 +379,6 @@ class Config:
 
     @property
     def client_tls(self) -> TlsInfo:
-        """The TLS options of the client ports."""
         return TlsInfo(
             cert_file=self.cert_file,
             key_file=self.key_file,

@@ -368,8 +368,6 @@ class NodeBuilder:
 @final
 @dataclass(frozen=True, kw_only=True)
 class _ReconfigureHost:
-    """The ``ReconfigureHost`` of a running member."""
-
     store: Store
     schedule_round: Callable[[], None]
     drop_log: Callable[[int], None]

@@ -136,7 +136,6 @@ class MemberTransport:
         FastForward(driver, self._raft, self._config, self._log, active_peers=peers.active_peers).start()
 
     async def stop(self) -> None:
-        """Close all connections to other members."""
         if self._negotiation is not None:
             self._negotiation.cancel()
         self.callbacks.driver.node.leases.disconnect()

@@ -78,7 +78,6 @@ class Security:
             problems.poll("revocation-list", partial(attrgetter("latest.problem"), tls.revoked))
 
     def log_client_tls(self) -> None:
-        """Log the TLS settings of the client ports."""
         if not self.client_info.empty:
             self._log_tls("client", self.client_info)
 

@@ -186,7 +186,6 @@ class Interceptors:
         self._ordered: Final = [one for one in ordered if one is not None]
 
     def of_method(self, path: str, is_stream: bool) -> Chain:
-        """Return the chain of a gRPC method."""
         return Chain(self._meter, [one.for_method(path, is_stream) for one in self._ordered])
 
     def of_route(self, path: str) -> Chain | None:

@@ -479,7 +479,6 @@ class ProtocolDetector(asyncio.Protocol):
         self._listener.protocol_chosen(self)
 
     def abort(self) -> None:
-        """Drop the connection."""
         if self._transport is not None:
             self._transport.abort()
 

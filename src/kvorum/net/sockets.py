@@ -47,8 +47,6 @@ class ListenError(OSError):
 
 @final
 class ListeningSocket:
-    """One bound and listening socket."""
-
     def __init__(self, url: Url, *, reuse_port: bool, only_ipv4: bool = False) -> None:
         self.secure = url.secure
         """Whether the socket serves TLS."""

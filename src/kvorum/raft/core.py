@@ -185,7 +185,6 @@ class Raft:
     # --- time ---------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Advance the clock by one tick."""
         if self.role == LEADER:
             self._tick_leader()
             return

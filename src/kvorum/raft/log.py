@@ -121,12 +121,10 @@ class RaftLog:
 
     @property
     def last_index(self) -> int:
-        """The highest index in the log."""
         return self.offset + len(self._entries)
 
     @property
     def last_term(self) -> int:
-        """The term of the last entry."""
         entries = self._entries
         return entries[-1].term if entries else self.offset_term
 

@@ -63,7 +63,6 @@ class Inflights:
             self._bytes -= window.popleft()[1]
 
     def clear(self) -> None:
-        """Remove all messages."""
         self._window.clear()
         self._bytes = 0
 
@@ -179,7 +178,6 @@ class Progress:
         return True
 
     def check_invariants(self) -> None:
-        """Assert the invariants of the class."""
         assert 0 <= self.match < self.next, self
         assert (self.state == SNAPSHOT) == (self.pending_snapshot != 0), self
         assert self.state == REPLICATE or self.inflights.count == 0, self

@@ -501,7 +501,6 @@ class RawNode:
 
     @property
     def id(self) -> int:
-        """This member's ID."""
         return self._raft.id
 
     @property
@@ -527,17 +526,14 @@ class RawNode:
 
     @property
     def term(self) -> int:
-        """The current term."""
         return self._raft.term
 
     @property
     def commit(self) -> int:
-        """The commit index."""
         return self._raft.log.committed
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry in the log."""
         return self._raft.log.last_index
 
     @property

@@ -210,11 +210,9 @@ class ConfChangeV2:
     context: bytes = b""
 
     def leaves_joint(self) -> bool:
-        """Return whether this change leaves a joint configuration."""
         return self.transition == TRANSITION_AUTO and not self.changes
 
     def enters_joint(self) -> bool:
-        """Return whether this change makes the configuration joint."""
         return self.transition != TRANSITION_AUTO or len(self.changes) > 1
 
     def auto_leaves(self) -> bool:

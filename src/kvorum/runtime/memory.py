@@ -107,7 +107,6 @@ class Pool:
             self.owners[owner] = held
 
     def release(self, owner: object) -> None:
-        """Release all bytes of an owner."""
         self.used -= self.owners.pop(owner, 0)
 
     @contextmanager

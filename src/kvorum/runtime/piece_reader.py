@@ -20,7 +20,6 @@ class PieceReader:
 
     @property
     def done(self) -> bool:
-        """Whether everything has been read."""
         return not self._pieces
 
     @property

@@ -266,7 +266,6 @@ class ApplyQueue:
         return self._raft.first_index > self._position.applied_index + 1
 
     def _run_step(self) -> None:
-        """Run one step of the long entry."""
         long = self._long
         if long is None or self._is_superseded():
             return

@@ -25,7 +25,6 @@ _TIMEOUTS: Final = frozenset(
 
 
 def is_timeout(error: errors.EtcdError | None) -> bool:
-    """Return whether the result of a proposal is a timeout."""
     return error is not None and error.message in _TIMEOUTS
 
 

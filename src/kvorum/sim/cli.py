@@ -47,7 +47,6 @@ class SimulatorCommand:
     def run(
         self, seed: int, bug: str | None, changes: dict[str, Any], mode: str = "", verbose: bool = False
     ) -> Verdict:
-        """Run one seed."""
         profile = self.profile(seed, bug, changes, mode)
         with self.switched_on(bug):
             return self.run_type(seed, profile, _print if verbose else None).verdict()

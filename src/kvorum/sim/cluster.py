@@ -85,7 +85,6 @@ class SimulatedCluster:
         self._connect()
 
     def add_founders(self) -> None:
-        """Create the machines of the founding members."""
         names = [f"m{number}" for number in range(1, self.profile.members + 1)]
         for name in names:
             self.add(name, names, "new")
@@ -105,7 +104,6 @@ class SimulatedCluster:
         return member
 
     def configure(self, name: str, names: Sequence[str], state: str) -> Config:
-        """Return a member's configuration."""
         return load(
             [f"--{flag}={value}" for flag, value in self._flags(name, names, state).items()], {}, _SILENT
         )
@@ -234,7 +232,6 @@ class SimulatedCluster:
         self.raft_checker.check(member)
 
     def sent(self, member: SimulatedMember, message: Message) -> None:
-        """Check a message that a member sends."""
         self.observer(member, message)
         self.raft_checker.sent(member, message)
 
@@ -249,7 +246,6 @@ class SimulatedCluster:
         self.trace.note(f"{member.name} applies {entry.term}/{entry.index}{kind} {operation or ''}")
 
     def installed(self, member: SimulatedMember, snapshot: Snapshot) -> None:
-        """Record that a member has installed a snapshot."""
         self.trace.note(f"{member.name} has installed a snapshot at {snapshot.metadata.index}")
         self.snapshots += 1
         self.raft_checker.installed(member, snapshot.metadata.index)
@@ -273,7 +269,6 @@ class SimulatedCluster:
             task.cancel()
 
     def crashed(self, member: SimulatedMember, *, power: bool) -> None:
-        """Crash a member."""
         self.trace.fault(f"{member.name} {'loses its power' if power else 'is killed'}")
         member.crash(power=power)
         self.on_crash(member)

@@ -317,7 +317,6 @@ class SimulatedMember:
         return self.machine.work_seconds()
 
     def run_program(self, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
-        """Run a program that the member started."""
         return programs.run(programs.PROGRAMS, arguments, given)
 
     async def dial(

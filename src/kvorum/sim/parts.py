@@ -149,7 +149,6 @@ class ObservedSender:
         self._sent: Final = sent
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Send messages."""
         for message in messages:
             self._sent(message)
         self._transport.send(messages)

@@ -131,7 +131,6 @@ class StreamPeers:
         self._v2_tree.start(self.http)
 
     async def stop(self) -> None:
-        """Close all connections."""
         self.maintenance.stop()
         self._v2_tree.stop()
         await self.transport.stop()

@@ -83,7 +83,6 @@ USUAL_SIZES: Final = 3 * ((limits.MAX_REQUEST_BYTES, 0.0),)
 
 
 def draw(seed: int) -> Profile:
-    """Return the profile of a seed."""
     dice = random.Random(seed)
     chosen = tuple(fault for fault in FAULTS if dice.random() < 0.45)
     members = dice.choice((1, 3, 3, 3, 3, 5, 5))

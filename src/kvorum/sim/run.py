@@ -85,7 +85,6 @@ class Run:
         self.cluster.on_crash = self._nemesis.restart_later
 
     def verdict(self) -> Verdict:
-        """Run the seed and return its verdict."""
         state = random.getstate()
         random.seed(self._seed)  # the watch hub's jitter uses the global generator
         failure: BaseException | None = None

@@ -84,7 +84,6 @@ class Call(UnaryCall):
         self._answer: Answer | None = answer
 
     def reply(self, message: bytes) -> None:
-        """Answer with a response."""
         answer, self._answer = self._answer, None
         if answer is not None:
             answer("", message)
@@ -94,7 +93,6 @@ class Call(UnaryCall):
         self.reply(joined(pieces))
 
     def fail(self, code: int, message: str) -> None:
-        """Answer with an error."""
         answer, self._answer = self._answer, None
         if answer is not None:
             answer(message, b"")
@@ -133,7 +131,6 @@ class PlainPasswords:
         return password
 
     async def match(self, password: bytes, hashed: bytes, _connection: Hashable) -> bool:
-        """Return whether the password is correct."""
         return password == hashed
 
 
@@ -153,14 +150,12 @@ class SimulatedApi:
         self._streams: Final = api.streams
 
     def unary(self, path: str, handler: UnaryHandler) -> None:
-        """Register a method."""
         self._methods.add(path, handler, None, UNARY)
 
     def stream(self, path: str, handler: StreamHandler, kind: str = BIDI_STREAM) -> None:
         """Ignore a streaming method."""
 
     def call(self, call: Call, body: bytes) -> None:
-        """Call a method with the request's bytes."""
         call.ids, call.message = self._ids, body
         plan = call.request.plan = self._methods.plan(call.request)
 

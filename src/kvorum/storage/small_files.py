@@ -46,7 +46,6 @@ def write(disk: Disk, path: Path, value: object, *, is_durable: bool = True) -> 
 
 
 def encode(value: object) -> bytes:
-    """Return the content of a file with this value."""
     line = json.dumps(value).encode() + b"\n"
     return b"%08x %b" % (zlib.crc32(line), line)
 

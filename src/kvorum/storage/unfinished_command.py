@@ -21,7 +21,6 @@ class UnfinishedCommand(NamedTuple):
     reads_pipe: bool = False
 
     def encode(self) -> bytes:
-        """Return the bytes of the file."""
         return json.dumps(self._asdict()).encode() + b"\n"
 
 

@@ -142,7 +142,6 @@ class FileOutput:
         return self._output.failure
 
     def write(self, level: int, line: bytes) -> None:
-        """Append the line."""
         self._output.write(level, line)
 
 
@@ -403,7 +402,6 @@ class JournalOutput:
             self._fallback.write(level, line)
 
     def close(self) -> None:
-        """Close the socket to the journal."""
         self._socket.close()
 
 

@@ -200,7 +200,6 @@ class Logger:
 
     @property
     def outputs(self) -> tuple[Output, ...]:
-        """The destinations of the lines."""
         return self._sink.outputs
 
     @property

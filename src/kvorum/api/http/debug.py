@@ -67,7 +67,6 @@ class Profiles:
         self._is_sampling = False
 
     def install(self, http: HttpServer) -> None:
-        """Register the routes."""
         http.route("GET", PATH, lambda request: HttpResponse(200, _INDEX, (TEXT_PLAIN,)))
         http.route("GET", f"{PATH}cmdline", self.command_line)
         http.route("GET", f"{PATH}goroutine", self.stacks)

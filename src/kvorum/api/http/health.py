@@ -82,7 +82,6 @@ class HealthHandlers:
         """By (name, status, type), the labels of ``etcd_server_healthchecks_total``."""
 
     def install(self, http: HttpServer) -> None:
-        """Register the endpoints."""
         http.route("GET", "/health", self.health)
         http.route("GET", "/stopz", self.stopz)
         self._install_checks(http, "livez", {"serializable_read": self._serializable_read})

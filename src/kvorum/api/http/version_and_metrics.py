@@ -37,7 +37,6 @@ def install_metrics(http: HttpServer, render: Callable[[], bytes]) -> None:
 
 
 def metrics_response(request: HttpRequest, page: bytes) -> HttpResponse:
-    """Return the response with a page of metrics."""
     if accepts_gzip(request.header("accept-encoding") or ""):
         return HttpResponse(200, gzip.compress(page, 1), (("Content-Encoding", "gzip"), _EXPOSITION))
     return HttpResponse(200, page, (_EXPOSITION,))

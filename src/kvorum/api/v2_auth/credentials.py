@@ -88,7 +88,6 @@ class Credentials:
 
     @property
     def enabled(self) -> bool:
-        """Whether authentication is enabled."""
         return self._v2.store.peek_below(_ENABLED_NAMES) == "true"
 
     # --- reading ------------------------------------------------------------------------------------------

@@ -36,7 +36,6 @@ class Permissions:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing is permitted."""
         return not self.read and not self.write
 
     def grant(self, more: Permissions) -> Permissions:

@@ -82,7 +82,6 @@ class AuthService:
     log: Logger
 
     def install(self, server: Methods) -> None:
-        """Register the service's methods."""
         for name, (number, kind) in _FORWARDED.items():
             server.unary(_SERVICE + name, self._forward(number, kind))
         server.unary(_SERVICE + "AuthStatus", self.status)
@@ -138,7 +137,6 @@ class AuthService:
     # --- passwords ----------------------------------------------------------------------------------------
 
     def user_add(self, call: UnaryCall, body: bytes) -> None:
-        """Add a user."""
         request = parse(pb.AuthUserAddRequest, body)
         if request.options.no_password:
             request.password = ""  # Kamaji sends one, and etcd ignores it
@@ -154,7 +152,6 @@ class AuthService:
         )
 
     def user_change_password(self, call: UnaryCall, body: bytes) -> None:
-        """Change a user's password."""
         request, password = _take_password(parse(pb.AuthUserChangePasswordRequest, body))
         if len(request.name) > limits.MAX_AUTH_NAME_BYTES and self.gate.users.user(request.name) is None:
             raise errors.ERR_USER_NOT_FOUND

@@ -96,7 +96,6 @@ class BlockingCalls:
         self._tasks[call] = end
 
     def remove(self, call: UnaryCall) -> None:
-        """Undo ``add``."""
         self._leave(call, 0)
         del self._tasks[call]
 

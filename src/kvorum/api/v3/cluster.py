@@ -61,7 +61,6 @@ class ClusterService:
     """Checks permission beyond the gate's rules. It is None without the v2 API."""
 
     def install(self, server: Methods) -> None:
-        """Register the service's methods."""
         server.unary("/etcdserverpb.Cluster/MemberList", self.member_list)
         changes: tuple[tuple[str, type[Message], Change], ...] = (
             ("MemberAdd", MemberAddRequest, self._add),

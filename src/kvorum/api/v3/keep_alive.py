@@ -27,8 +27,6 @@ _TTL_TAG: Final = b"\x18"
 
 @final
 class KeepAliveService:
-    """Handles LeaseKeepAlive."""
-
     def __init__(
         self, *, gate: Gate, responder: Responder, leases: Leases, streams: LongLivedStreams
     ) -> None:
@@ -38,7 +36,6 @@ class KeepAliveService:
         self.streams: Final = streams
 
     def install(self, server: Methods) -> None:
-        """Register the method."""
         server.stream("/etcdserverpb.Lease/LeaseKeepAlive", self.keep_alive)
 
     def keep_alive(self, call: StreamCall) -> None:
@@ -87,7 +84,6 @@ class _KeepAliveStream(StreamListener):
             call.finish(OK, "")
 
     def ended(self) -> None:
-        """Forget the stream."""
         self._service.streams.remove(self.call)
         self._service.gate.permits.remove(self.call)
         self._leave_batch()

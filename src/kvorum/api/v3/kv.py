@@ -76,7 +76,6 @@ class KvService:
         self._kept_values: Final = ValueKeepingPuts(timed_out, writes.quota, waiting_calls, max_request_bytes)
 
     def install(self, server: Methods) -> None:
-        """Register the service's methods."""
         server.unary(kv_requests.RANGE, self.range)
         server.unary(kv_requests.PUT, self.put)
         server.unary(kv_requests.DELETE_RANGE, self.delete_range)
@@ -91,7 +90,6 @@ class KvService:
         self._read(call, request, len(body))
 
     def put(self, call: UnaryCall, body: bytes) -> None:
-        """Write a key."""
         request = self._requests.put(call, body)
         body = request.take_body()
         kv_checks.check_put(request)
@@ -107,7 +105,6 @@ class KvService:
         )
 
     def delete_range(self, call: UnaryCall, body: bytes) -> None:
-        """Delete the keys of a range."""
         request = self._requests.delete(call, body)
         body = request.take_body()
         kv_checks.check_delete(request)

@@ -37,7 +37,6 @@ def check_put(request: PutOp) -> None:
 
 
 def check_delete(request: DeleteOp) -> None:
-    """Check that a delete has a key."""
     if not request.key:
         raise errors.ERR_EMPTY_KEY
 

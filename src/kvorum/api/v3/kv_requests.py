@@ -59,7 +59,6 @@ class KvRequests:
 
     @staticmethod
     def range(call: UnaryCall, body: bytes) -> RangeOp:
-        """Decode a RangeRequest."""
         if isinstance(call.parsed, RangeOp):
             return call.parsed
         request = quick_decode.read_range(body, 0, len(body)) or decode.range_of(parse(RangeRequest, body))
@@ -67,7 +66,6 @@ class KvRequests:
         return request
 
     def put(self, call: UnaryCall, body: bytes) -> PutOp:
-        """Decode a PutRequest."""
         if isinstance(call.parsed, PutOp):
             return call.parsed
         request = quick_decode.read_put(body, 0, len(body))
@@ -78,7 +76,6 @@ class KvRequests:
         return request
 
     def delete(self, call: UnaryCall, body: bytes) -> DeleteOp:
-        """Decode a DeleteRangeRequest."""
         if isinstance(call.parsed, DeleteOp):
             return call.parsed
         request = quick_decode.read_delete(body, 0, len(body))

@@ -54,7 +54,6 @@ class LeaseService:
     blocking_calls: BlockingCalls
 
     def install(self, server: Methods) -> None:
-        """Register the service's methods."""
         server.unary("/etcdserverpb.Lease/LeaseGrant", self.grant)
         server.unary("/etcdserverpb.Lease/LeaseRevoke", self.revoke)
         server.unary("/etcdserverpb.Lease/LeaseTimeToLive", self.time_to_live)

@@ -39,8 +39,6 @@ class _Position(Protocol):
 
 @final
 class LongLivedStreams:
-    """All open streams of a member."""
-
     def __init__(
         self,
         position: _Position,
@@ -92,7 +90,6 @@ class LongLivedStreams:
         self._open[call] = needs_leader
 
     def remove(self, call: StreamCall) -> None:
-        """Stop tracking a call."""
         del self._open[call]
 
     def stop(self) -> None:
@@ -105,7 +102,6 @@ class LongLivedStreams:
             callback()
 
     def end(self, is_affected: Callable[[StreamCall], bool], error: EtcdError) -> None:
-        """End some of the streams."""
         for call in list(self._open):
             if is_affected(call):
                 call.close(error.code, error.message)
@@ -136,7 +132,6 @@ class LongLivedStreams:
 
 
 def requires_leader(call: UnaryCall | StreamCall) -> bool:
-    """Return whether the client requires a member that has a leader."""
     for name, value in call.request.fields:
         if name == LEADER_METADATA:
             return value == LEADER_REQUIRED

@@ -81,8 +81,6 @@ class _Download:
 @final
 @dataclass(kw_only=True, eq=False)
 class StatusService:
-    """Handles Alarm and Status of the Maintenance service."""
-
     gate: Gate
     responder: Responder
     writes: Writes
@@ -90,7 +88,6 @@ class StatusService:
     position: MemberPosition
 
     def install(self, server: Methods) -> None:
-        """Register the service's methods."""
         server.unary("/etcdserverpb.Maintenance/Alarm", self.alarm)
         server.unary("/etcdserverpb.Maintenance/Status", self.status)
 
@@ -155,7 +152,6 @@ class MaintenanceService:
     _downloads: list[_Download] = field(default_factory=list)
 
     def install(self, server: Methods) -> None:
-        """Register the service's methods."""
         server.unary("/etcdserverpb.Maintenance/Defragment", self.defragment)
         server.unary("/etcdserverpb.Maintenance/Hash", self.hash)
         server.unary("/etcdserverpb.Maintenance/HashKV", self.hash_kv)

@@ -107,8 +107,6 @@ class _Backlog:
 @final
 @dataclass(kw_only=True, eq=False)
 class RangeStreams:
-    """Handles RangeStream."""
-
     gate: Gate
     responder: Responder
     reader: Reader

@@ -68,7 +68,6 @@ class Responder:
         call.reply_in_pieces([self.header(revision), *pieces])
 
     def answer(self, call: UnaryCall, result: Result) -> None:
-        """Answer with the result of the applied request."""
         Reply(self, call)(result)
 
 
@@ -148,7 +147,6 @@ class Reply:
         self._call: Final = call
 
     def __call__(self, result: Result) -> None:
-        """Send the answer."""
         responder, call = self._responder, self._call
         if result.error is not None:
             call.fail(result.error.code, result.error.message)

@@ -67,7 +67,6 @@ class SteppedResponse:
         return self._done
 
     def start(self) -> None:
-        """Schedule the steps."""
         self._call.on_cancel = self._cancel
         self._reads.start(self)
 
@@ -97,7 +96,6 @@ class SteppedResponse:
             steps.close()
 
     def refuse(self, error: EtcdError) -> None:
-        """Answer with an error."""
         self._call.on_cancel = None
         self.restart()
         self._call.fail(error.code, error.message)

@@ -116,7 +116,6 @@ class WatchService:
         gate.when_narrowed(self._end_forbidden)
 
     def install(self, server: Methods) -> None:
-        """Register the service's method."""
         server.stream("/etcdserverpb.Watch/Watch", self.watch)
 
     def watch(self, call: StreamCall) -> None:

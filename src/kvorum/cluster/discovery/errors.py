@@ -67,8 +67,6 @@ class DuplicateNameError(DiscoveryError):
 
 @final
 class InvalidUrlError(DiscoveryError):
-    """A member registered with an invalid peer URL."""
-
     def __init__(self, what: str = "URL") -> None:
         super().__init__(f"discovery: invalid {what}")
 

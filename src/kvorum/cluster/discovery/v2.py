@@ -81,8 +81,6 @@ class TokenDirectory:
 
 @final
 class _RefusedError(Exception):
-    """An error response of the v2 API."""
-
     def __init__(self, fields: dict[str, Any]) -> None:
         self.code: Final = fields.get("errorCode")
         cause, index = fields.get("cause", ""), fields.get("index", 0)

@@ -74,7 +74,6 @@ class FollowerStats:
 
     @property
     def average(self) -> float:
-        """The average of all messages."""
         return self._sum / self.sent if self.sent else 0.0
 
     @property

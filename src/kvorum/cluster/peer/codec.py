@@ -97,7 +97,6 @@ class MessageEncoder:
         self.heartbeat: Final = frame(link_heartbeat())
 
     def encode(self, messages: Sequence[Message]) -> bytes:
-        """Return the bytes of these messages."""
         if len(messages) == 1:
             return frame(messages[0])
         return b"".join([frame(message) for message in messages])
@@ -217,8 +216,6 @@ class _Held:
 
 @final
 class MessageDecoder:
-    """Decodes a ``message`` stream."""
-
     __slots__ = ("_held", "_limit", "is_terminating", "link_report")
 
     def __init__(self, limit_bytes: int = limits.PEER_MESSAGE_BYTES) -> None:

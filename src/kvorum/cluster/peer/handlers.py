@@ -96,7 +96,6 @@ class RaftHandlers:
         self._uploads: Final[dict[asyncio.Task[HttpResponse], _Body]] = {}
 
     def install(self, server: HttpServer) -> None:
-        """Register the routes at a server."""
         self._server = server
         server.route("*", RAFT_PATH, self._message, max_body_bytes=limits.PEER_MESSAGE_BYTES)
         server.route("*", "/raft/stream/", self._stream, long_poll=True)

@@ -297,7 +297,6 @@ class Remote:
         self._pipeline: Final = Pipeline(link, self._posted)
 
     def send(self, message: Message) -> None:
-        """Queue a message."""
         if not self._pipeline.push(message):
             self.link.metrics.sent_failures[self.link.name] += 1
             _log_dropped(self.link, message, {})

@@ -45,7 +45,6 @@ class PeerActivity:
         return self.since is not None
 
     def activate(self) -> None:
-        """Note a success."""
         if self.since is None:
             self._log.info("peer became active", peer_id=self._name)
             self.since = self._clock()

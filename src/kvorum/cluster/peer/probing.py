@@ -47,7 +47,6 @@ class Prober:
         return self._round_trip_seconds
 
     def stop(self) -> None:
-        """Stop probing."""
         self._task.cancel()
 
     async def _run(self) -> None:

@@ -174,13 +174,11 @@ class PeerTransport:
                 "removed-remote-peer-id": hex_id(member_id)})  # fmt: skip
 
     def remove_all(self) -> None:
-        """Disconnect from all members."""
         for member_id in list(self._peers):
             self.remove_peer(member_id)
 
     @property
     def peers(self) -> tuple[int, ...]:
-        """The ids of all peers."""
         return tuple(self._peers)
 
     def clock_drifts(self) -> dict[int, float]:
@@ -229,7 +227,6 @@ class PeerTransport:
     # --- what the handlers call -----------------------------------------------------------------------------
 
     def peer(self, member_id: int) -> Peer | None:
-        """Return the peer with this id, or None."""
         return self._peers.get(member_id)
 
     def note_sender(self, request: HttpRequest) -> None:

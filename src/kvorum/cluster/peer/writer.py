@@ -132,7 +132,6 @@ class OutgoingStream(asyncio.Protocol):
         self._loop.call_later(PEER_WRITE_SECONDS, self.abort)
 
     def abort(self) -> None:
-        """Drop the connection."""
         if self._transport is not None:
             self._transport.abort()
 
@@ -178,7 +177,6 @@ class StreamWriter:
 
     @property
     def is_connected(self) -> bool:
-        """Whether the stream is connected."""
         return self._stream is not None
 
     def attach(self, stream: OutgoingStream) -> None:
@@ -236,7 +234,6 @@ class StreamWriter:
             self._end("write", reason)
 
     def stop(self) -> None:
-        """Close the connection."""
         if self._drop():
             self._log.warn("closed TCP streaming connection with remote peer", self._fields)
         self._log.info("stopped TCP streaming connection with remote peer", self._fields)

@@ -55,8 +55,6 @@ class Agreement(NamedTuple):
 
 @final
 class PeerComparison:
-    """The comparisons of one member."""
-
     def __init__(self, node: Node, digests: Digests, client: PeerRequests, log: Logger) -> None:
         self._node: Final = node
         self._digests: Final = digests

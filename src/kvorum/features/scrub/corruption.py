@@ -67,8 +67,6 @@ def find_corrupt(hashes: Mapping[int, int], members: Collection[int]) -> list[in
 
 @final
 class CorruptionChecks:
-    """The checks of one member."""
-
     def __init__(self, node: Node, client: PeerRequests, log: Logger, *, timeout_seconds: float) -> None:
         self._position: Final = node.position
         self._cluster: Final = node.cluster

@@ -65,8 +65,6 @@ def parse_digest(fields: dict[str, Any]) -> Digest:
 
 @final
 class Digests:
-    """Computes the digests of one member."""
-
     def __init__(self, node: Node, pace: Pace, clock: Callable[[], float]) -> None:
         """``clock`` measures a step. That of the event loop may count only whole milliseconds."""
         self._node: Final = node
@@ -155,7 +153,6 @@ class Digests:
                         await self._pace.rest(self._clock() - started, is_urgent=keeps_pages)
 
     async def answer(self, request: HttpRequest) -> HttpResponse:
-        """Answer another member's request for a digest."""
         node = self._node
         if request.header("X-Etcd-Cluster-ID") != hex_id(node.cluster.id):
             return error_response(412, "cluster ID mismatch")

@@ -69,8 +69,6 @@ _VERSION_2: Final = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"2\.')
 @final
 @dataclass(frozen=True)
 class Converted:
-    """The result of a conversion."""
-
     member_id: int
     cluster_id: int
     index: int

@@ -97,7 +97,6 @@ def has_v2_keys(store: Store) -> bool:
 
 
 def clear_table(store: Store, name: bytes) -> None:
-    """Delete all records of a table."""
     table = store.table(name)
     for key, _ in list(table.iterate()):
         table.delete(key)

@@ -150,7 +150,6 @@ class Starter:
 
     @property
     def running(self) -> bool:
-        """Whether the process runs."""
         return self._process.poll() is None
 
     def start(

@@ -48,11 +48,9 @@ class NodeHealth:
         self.request_timeout_seconds: Final = request_timeout_seconds
 
     def has_leader(self) -> bool:
-        """Return whether this member knows a leader."""
         return self._node.position.leader != 0
 
     def is_learner(self) -> bool:
-        """Return whether this member is a learner."""
         return self._node.cluster.is_learner
 
     def is_needed(self) -> bool:
@@ -140,7 +138,6 @@ def bind_metrics(
     quota_bytes: int,
     features: FeatureGates,
 ) -> None:
-    """Bind the metrics of the core to their sources."""
     node = driver.node
     bind = metrics.bind
     store = parts.store

@@ -135,7 +135,6 @@ class DiskMetrics:
         self.snap_save: Final = histogram("etcd_debugging_snap_save_total_duration_seconds")
 
     def observe_save(self, save: SaveDurations) -> None:
-        """Observe a saved ``.snap`` file."""
         self.snap_encode.observe(save.marshalling_seconds)
         self.snap_fsync.observe(save.fsync_seconds)
         self.snap_save.observe(save.total_seconds)

@@ -81,7 +81,6 @@ class ListedPeers:
         self._is_settled = True
 
     async def stop(self) -> None:
-        """Stop looking."""
         await self._tasks.stop()
 
     async def _watch(self) -> None:

@@ -210,7 +210,6 @@ class CallConnection(asyncio.Protocol):
         raise AssertionError(_ABSTRACT)
 
     def handler_failed(self, call: UnaryCall | StreamCall, error: Exception) -> None:
-        """Log an unexpected exception of a handler."""
         raise AssertionError(_ABSTRACT)
 
     def start(self, call: StreamCall, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

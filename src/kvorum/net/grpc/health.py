@@ -38,7 +38,6 @@ class HealthService:
         self._shut_down = False
 
     def install(self, server: GrpcServer) -> None:
-        """Register the service's methods."""
         server.unary("/grpc.health.v1.Health/Check", self._check)
         server.unary("/grpc.health.v1.Health/List", self._list)
         server.stream("/grpc.health.v1.Health/Watch", self._watch, "server_stream")

@@ -101,7 +101,6 @@ class HttpStream(Stream):
         return self._transport.get_extra_info(name)
 
     def write(self, data: bytes) -> None:
-        """Send bytes of the answer."""
         parser = self._parser
         if parser is None:
             return
@@ -170,7 +169,6 @@ class HttpStream(Stream):
             self.on_message_complete()
 
     def on_body(self, piece: bytes) -> None:
-        """Send a piece of the body."""
         if self._parser is not None:
             self._engine.send_content(self, piece)
 

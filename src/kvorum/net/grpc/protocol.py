@@ -433,7 +433,6 @@ class GrpcProtocol(CallConnection):
             self._memory.calls.note(self, size)
 
     def handler_failed(self, call: UnaryCall | StreamCall, error: Exception) -> None:
-        """Log an unexpected exception of a handler."""
         self._server.logger.error("handler failed", exc_info=error, extra={"method": call.method})
 
     # -- sending -------------------------------------------------------------------------------------------
@@ -524,7 +523,6 @@ class GrpcProtocol(CallConnection):
         self.flush_soon()
 
     def abort(self) -> None:
-        """Cut the connection."""
         if self._transport is not None:
             self._transport.abort()
             self._engine.unshare_all()

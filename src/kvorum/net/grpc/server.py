@@ -89,7 +89,6 @@ class GrpcServer:
         return len(self.connections) - self.loopbacks
 
     def protocol(self) -> GrpcProtocol:
-        """Return a protocol object for one new connection."""
         return GrpcProtocol(self)
 
     __call__ = protocol
@@ -118,7 +117,6 @@ class GrpcServer:
         return not self._stopping
 
     def closed(self, connection: GrpcProtocol) -> None:
-        """Remove a closed connection."""
         self.connections.pop(connection, None)
         if not self.connections:
             self._all_closed.set()

@@ -173,7 +173,6 @@ class StreamCall(GrpcCall):
         self._is_paused = True
 
     def resume(self) -> None:
-        """End a pause."""
         self._is_paused = False
         self.connection.serve_soon(self)
 

@@ -31,7 +31,6 @@ class UnhandledInput:
         self.data, self._at = self.data[self._at :] + data, 0
 
     def clear(self) -> None:
-        """Drop the bytes."""
         self.data = b""
 
     def handle_piece(self, engine: Engine, now: float, may_continue: Callable[[], bool], size: int) -> bool:

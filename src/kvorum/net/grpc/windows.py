@@ -57,7 +57,6 @@ class RequestWindows:
             self._serve()
 
     def forget(self, connection: WindowOwner) -> None:
-        """Remove a closed connection."""
         self._waiting.pop(connection, None)
         self.give_back(connection, self._open.used)
 

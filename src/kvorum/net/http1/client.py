@@ -93,7 +93,6 @@ class Response:
 
     @property
     def status(self) -> int:
-        """The status code."""
         return self.head.status
 
     def header(self, name: str) -> str:

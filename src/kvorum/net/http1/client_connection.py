@@ -156,11 +156,9 @@ class ClientConnection(asyncio.Protocol):
         self._parser = _NO_PARSER
 
     def pause_writing(self) -> None:
-        """Pause the sender of a body."""
         self._write_paused = True
 
     def resume_writing(self) -> None:
-        """Resume the sender of a body."""
         self._write_paused = False
         self._wake()
 
@@ -227,7 +225,6 @@ class ClientConnection(asyncio.Protocol):
         return await self._head
 
     def write(self, data: bytes) -> None:
-        """Write bytes of a request."""
         if self._transport is not None and self.failure is None:
             self._transport.write(data)
 
@@ -259,12 +256,10 @@ class ClientConnection(asyncio.Protocol):
         return self.reusable and not self.spoiled and self.failure is None and self._ended is None
 
     def pause(self) -> None:
-        """Stop reading."""
         if self._reading is not None and self.failure is None:
             self._reading.pause()
 
     def resume(self) -> None:
-        """Continue reading."""
         if self._reading is not None and self.failure is None:
             self._reading.resume()
 

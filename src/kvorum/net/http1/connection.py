@@ -194,7 +194,6 @@ class HttpConnection(asyncio.Protocol):
         self._pause_or_resume_reading()
 
     def resume_writing(self) -> None:
-        """Continue to answer."""
         self._active_at = self._unread_since = self._server.now
         self._output.resume()
         self._current.resume()
@@ -205,7 +204,6 @@ class HttpConnection(asyncio.Protocol):
 
     @property
     def current(self) -> HttpRequest | None:
-        """The request that is being answered."""
         return self._current.request
 
     def begin_shutdown(self) -> None:

@@ -102,7 +102,6 @@ class OutputBuffer:
         self._count()
 
     def buffered_bytes(self) -> int:
-        """Return the size of the transport's buffer."""
         return 0 if self._transport is None else self._transport.get_write_buffer_size()
 
     def _count(self) -> None:

@@ -186,7 +186,6 @@ class RequestParser:
         self._owner.start_request_timer()
 
     def on_url(self, piece: bytes) -> None:
-        """Add a piece of the request target."""
         assert self.request is not None
         self.request.target += piece
         self._count_head(len(piece))
@@ -417,7 +416,6 @@ class BodyReader:
         return len(self._unread) > limits.HTTP1_WRITE_BYTES
 
     def feed(self, piece: bytes) -> None:
-        """Add a piece."""
         self._unread.extend(piece)
         self.hold(len(piece))
         self._wake()
@@ -429,7 +427,6 @@ class BodyReader:
             self._server.buffered.used += more
 
     def end(self) -> None:
-        """Mark the body as complete."""
         self.hold(-self.held)
         self._ended = True
         self._wake()

@@ -57,8 +57,6 @@ class _Path:
 
 @final
 class Router:
-    """The table of routes."""
-
     def __init__(self) -> None:
         self._exact: dict[str, _Path] = {}
         self._prefixes: dict[str, _Path] = {}

@@ -143,7 +143,6 @@ class HttpServer:
         await wait_or_abort(self.connections, self._empty, grace_seconds)
 
     def opened(self, connection: ServedConnection, loop: asyncio.AbstractEventLoop) -> None:
-        """Register a connection."""
         self.connections[connection] = None
         self._empty.clear()
         self.start_sweeping(loop)
@@ -155,7 +154,6 @@ class HttpServer:
             self.sweeper = loop.call_later(self._sweep_seconds, self._sweep, loop)
 
     def closed(self, connection: ServedConnection) -> None:
-        """Remove a connection."""
         self.connections.pop(connection, None)
         self.unsent.forget(connection)
         self.unfinished.pop(connection, None)

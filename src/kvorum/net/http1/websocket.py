@@ -152,13 +152,11 @@ class WebSocket(asyncio.Protocol):
     # --- what the transport calls ---------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin the conversation."""
         self._transport = cast("asyncio.Transport", transport)
         self._server.opened(self, self._loop)
         self._task = self._loop.create_task(self._converse())
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """End the conversation."""
         count_lost(exc)
         self._transport = None
         self._unparsed.clear()
@@ -167,7 +165,6 @@ class WebSocket(asyncio.Protocol):
         self._server.closed(self)
 
     def data_received(self, data: bytes) -> None:
-        """Parse frames."""
         self._unparsed.extend(data)
         self._submit()
 
@@ -208,7 +205,6 @@ class WebSocket(asyncio.Protocol):
             self._server.unsent.note(self, self._transport.get_write_buffer_size())
 
     def resume_writing(self) -> None:
-        """Continue to write and to read."""
         self._server.unsent.forget(self)
         self._writable.set()
         self._submit()
@@ -221,7 +217,6 @@ class WebSocket(asyncio.Protocol):
         self._close(CloseCode.GOING_AWAY)
 
     def abort(self) -> None:
-        """Drop the connection."""
         if self._transport is not None:
             self._transport.abort()
 

@@ -81,17 +81,14 @@ class ConnectionFailed(Exception):  # noqa: N818 - it names what happened to the
 
 
 def frame(kind: int, flags: int, stream_id: int, payload: bytes = b"") -> bytes:
-    """Return a complete frame."""
     return FRAME_HEADER.pack(len(payload) << 8 | kind, flags, stream_id) + payload
 
 
 def settings_frame(values: dict[int, int]) -> bytes:
-    """Return a SETTINGS frame with these values."""
     return frame(SETTINGS, 0, 0, b"".join(SETTING.pack(key, value) for key, value in values.items()))
 
 
 def rst_stream_frame(stream_id: int, code: int) -> bytes:
-    """Return an RST_STREAM frame with an error code."""
     return FRAME_HEADER.pack(4 << 8 | RST_STREAM, 0, stream_id) + U32.pack(code)
 
 

@@ -260,7 +260,6 @@ class Outbound:
             self._refresh_send_budget()
 
     def send_headers(self, stream: Stream, block: bytes) -> None:
-        """Send response headers."""
         if stream.state != CLOSED:
             self._header_frame(stream.id, block, _END_HEADERS)
 

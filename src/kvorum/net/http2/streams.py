@@ -89,8 +89,6 @@ class Stream(CallRecord):
 
 
 class StreamFactory(Protocol):
-    """Creates the streams of a connection."""
-
     def prepare(self, request: Request) -> None:
         """Set ``plan`` and ``announce`` of a newly decoded request.
 

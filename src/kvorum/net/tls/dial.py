@@ -123,7 +123,6 @@ class ClientHandshake(asyncio.Protocol):
         TlsTransport(transport, self._channel, {}, lanes().consensus).begin(protocol)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Send the ClientHello."""
         self._transport = cast("asyncio.Transport", transport)
         self._finish_step(partial(self._channel.handshake, b""))
 

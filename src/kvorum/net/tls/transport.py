@@ -127,7 +127,6 @@ class TlsTransport(asyncio.Protocol):
             self._transport.close()
 
     def abort(self) -> None:
-        """Drop the connection."""
         self._closing = True
         self._transport.abort()
 
@@ -136,15 +135,12 @@ class TlsTransport(asyncio.Protocol):
         return self._closing or self._transport.is_closing()
 
     def pause_reading(self) -> None:
-        """Stop reading."""
         self._reading.pause()
 
     def resume_reading(self) -> None:
-        """Continue reading."""
         self._reading.resume()
 
     def is_reading(self) -> bool:
-        """Return whether the connection is read."""
         return self._transport.is_reading()
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
@@ -156,15 +152,12 @@ class TlsTransport(asyncio.Protocol):
         return self._transport.get_write_buffer_size()
 
     def get_write_buffer_limits(self) -> tuple[int, int]:
-        """Return the low and high limits of the write buffer."""
         return self._transport.get_write_buffer_limits()
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
-        """Replace the application protocol."""
         self._protocol = cast("asyncio.Protocol", protocol)
 
     def get_protocol(self) -> asyncio.BaseProtocol:
-        """Return the application protocol."""
         assert self._protocol is not None, "`begin` was called"
         return self._protocol
 

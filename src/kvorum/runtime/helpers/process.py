@@ -83,8 +83,6 @@ class ProcessResult(NamedTuple):
 
 
 class ChildProcess(NamedTuple):
-    """A process that has started."""
-
     stdout: asyncio.StreamReader
     stderr: asyncio.StreamReader
     wait: Callable[[], Awaitable[int]]

@@ -110,7 +110,6 @@ class Defragmenter:
 
     @property
     def is_running(self) -> bool:
-        """Whether the database is being defragmented."""
         return self._running is not None
 
     async def run(self) -> None:

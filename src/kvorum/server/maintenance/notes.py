@@ -33,7 +33,6 @@ class Note:
     """The last leaders that the member saw replaced: the ID, and how many milliseconds ago."""
 
     def encode(self) -> bytes:
-        """Return the note as JSON."""
         return json_text(asdict(self)).encode()
 
 

@@ -235,8 +235,6 @@ class WatchTimes:
 
 @final
 class NodeTimes:
-    """All durations that one member measures."""
-
     __slots__ = ("apply", "ranges", "requests", "watches")
 
     def __init__(

@@ -78,7 +78,6 @@ def text_of_entry(request_id: bytes, number: int, body: bytes, identity: bytes) 
 
 
 def text_of(request: Message) -> str:
-    """Describe a request."""
     if isinstance(request, PutRequest):
         return "".join(f"{field} " for field in _fields(request))
     if isinstance(request, TxnRequest):

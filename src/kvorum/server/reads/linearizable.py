@@ -55,7 +55,6 @@ class HealthCheck:
         self._done: Final = done
 
     def __call__(self, error: errors.EtcdError | None) -> None:
-        """Report the result."""
         self._done(error)
 
 
@@ -69,7 +68,6 @@ class RoutineRead:
         self._done: Final = done
 
     def __call__(self, error: errors.EtcdError | None) -> None:
-        """Report the result."""
         self._done(error)
 
 

@@ -101,7 +101,6 @@ class _Awaited[T]:
             steps.close()
 
     def refuse(self, error: EtcdError) -> None:
-        """Fail the read with an error."""
         self.restart()
         if not self.value.done():
             self.value.set_exception(error)

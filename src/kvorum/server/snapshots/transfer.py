@@ -194,7 +194,6 @@ class ExportedSnapshot:
         self._closed: Final = [release]
 
     def when_closed(self, callback: Callable[[], None]) -> None:
-        """Call ``callback`` when the snapshot is closed."""
         self._closed.append(callback)
 
     def close(self) -> None:
@@ -289,7 +288,6 @@ class SnapshotSource:
         self._ending: Final[dict[asyncio.Task[None], None]] = {}
 
     def bind(self, metrics: Metrics) -> None:
-        """Connect the metric to its source."""
         metrics.bind("etcd_disk_backend_snapshot_duration_seconds", self._seconds)
 
     def in_flight(self) -> bool:

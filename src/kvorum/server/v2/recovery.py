@@ -150,7 +150,6 @@ class TreeRecovery:
             self._task = asyncio.get_running_loop().create_task(self._run())
 
     def stop(self) -> None:
-        """Stop the background task."""
         if self._task is not None:
             self._task.cancel()
 

@@ -141,7 +141,6 @@ def drop_last_entry(original: Function) -> Function:
 
 
 def do_nothing(_original: Function) -> Function:
-    """Do nothing."""
     return lambda *arguments: None
 
 

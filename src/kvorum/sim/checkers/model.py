@@ -398,7 +398,6 @@ def _response(request: RangeRequest, found: Sequence[tuple[bytes, Value]]) -> Ra
 
 
 def message_of(key: bytes, now: Value, *, with_value: bool = True) -> KeyValue:
-    """Return the protobuf message of a key's value."""
     return KeyValue(
         key=key,
         create_revision=now.create,

@@ -52,7 +52,6 @@ SAMPLE: Final = 8
 
 
 def raft_of(running: Running) -> Raft:
-    """Return the Raft state machine of a member."""
     return running.parts.raft.core
 
 
@@ -79,12 +78,10 @@ class SyncedLog:
 
     @property
     def last(self) -> int:
-        """Index of the last entry."""
         return self.base + len(self.terms)
 
     @property
     def last_term(self) -> int:
-        """Term of the last entry."""
         return self.terms[-1] if self.terms else self.base_term
 
     def has(self, index: int, term: int) -> bool:
@@ -94,7 +91,6 @@ class SyncedLog:
         return index <= self.last and self.terms[index - self.base - 1] == term
 
     def add(self, written: WrittenBatch) -> None:
-        """Add a synced batch."""
         if written.marker is not None and written.marker.index > self.base:
             self.base, self.base_term, self.terms = written.marker.index, written.marker.term, []
         if written.entries:
@@ -280,7 +276,6 @@ class RaftChecker:
     # --- messages -----------------------------------------------------------------------------------------
 
     def sent(self, member: SimulatedMember, message: Message) -> None:
-        """Check a message that a member sends."""
         self.messages += 1
         kind = message.type
         held = self.held[member.id]

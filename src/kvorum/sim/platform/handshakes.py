@@ -12,7 +12,6 @@ class SimulatedTls:
         self.handshake_seconds = 0.001
 
     async def new_handshake(self, _server_name: str, _address: str) -> _Handshake:
-        """Return the protocol for a new connection."""
         return _Handshake(self.handshake_seconds)
 
 
@@ -25,7 +24,6 @@ class _Handshake(asyncio.Protocol):
         self._transport: asyncio.Transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the transport."""
         self._transport = cast("asyncio.Transport", transport)
 
     async def secured(self, protocol: asyncio.Protocol) -> None:

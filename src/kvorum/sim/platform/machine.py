@@ -140,7 +140,6 @@ class SimulatedMachine:
         self.database = DatabaseDisk()
 
     def fill(self) -> None:
-        """Fill the disk."""
         self.disk.fail_errno = errno.ENOSPC
         self.disk.capacity_bytes = 0
 

@@ -60,11 +60,9 @@ class Network:
         self._last_arrival: Final[dict[tuple[int, int], float]] = {}
 
     def is_cut(self, sender: int, receiver: int) -> bool:
-        """Return whether the link from ``sender`` to ``receiver`` is cut."""
         return (sender, receiver) in self.cuts
 
     def send(self, message: Message) -> None:
-        """Send a message."""
         link = message.from_, message.to
         if self._is_lost(link):
             self._lost(message)

@@ -186,7 +186,6 @@ class Process(asyncio.BaseEventLoop):
     # --- the rest of asyncio's loop interface ---------------------------------------------------------------
 
     def create_future(self) -> asyncio.Future[Any]:
-        """Return a future of this process."""
         return asyncio.Future(loop=self)
 
     def create_task[T](
@@ -197,7 +196,6 @@ class Process(asyncio.BaseEventLoop):
         context: contextvars.Context | None = None,
         eager_start: bool | None = None,
     ) -> asyncio.Task[T]:
-        """Start a task of this process."""
         assert not eager_start, "a task's first step runs inside its process"
         task = asyncio.Task(coro, loop=self, name=None if name is None else str(name), context=context)
         self._tasks[task] = None
@@ -359,7 +357,6 @@ class Program(asyncio.SubprocessTransport):
         return self.pipe
 
     def is_closing(self) -> bool:
-        """Return whether the program has ended."""
         return self._code is not None
 
     def close(self) -> None:

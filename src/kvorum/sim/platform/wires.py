@@ -37,8 +37,6 @@ def _reset_error() -> ConnectionResetError:
 
 @final
 class Wires:
-    """All open connections."""
-
     def __init__(
         self, network: Network, dice: random.Random, find: Callable[[str], SimulatedMember | None]
     ) -> None:
@@ -246,7 +244,6 @@ class ConnectionEnd(asyncio.Transport):
         self._wires.ends.pop(self, None)
 
     def reset(self) -> None:
-        """Reset the connection."""
         self._lose(_reset_error())
 
     def _lose(self, reason: Exception | None) -> None:
@@ -260,7 +257,6 @@ class ConnectionEnd(asyncio.Transport):
     # --- called by the process ------------------------------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Send bytes."""
         if data and not self._closing and not self.is_gone:
             self._sent.append(bytes(data))
             self._size += len(data)
@@ -270,14 +266,12 @@ class ConnectionEnd(asyncio.Transport):
                 self._protocol.pause_writing()
 
     def write_eof(self) -> None:
-        """Close the write side."""
         if not self._closing:
             self._closing = True
             self._sent.append(_END)
             self.schedule_delivery()
 
     def can_write_eof(self) -> bool:
-        """Return True."""
         return True
 
     def close(self) -> None:
@@ -320,7 +314,6 @@ class ConnectionEnd(asyncio.Transport):
         self._protocol = protocol
 
     def get_protocol(self) -> asyncio.BaseProtocol:
-        """Return the protocol."""
         assert self._protocol is not None, "the connection is not open"
         return self._protocol
 

@@ -513,7 +513,6 @@ class Applier:
         return self._store.revision, [b""]
 
     def _delete_attached(self, transaction: WriteTxn, lease_id: int) -> LongAnswer:
-        """Delete the keys attached to a lease."""
         size = 0
         for key in self._lessor.attached(lease_id):
             cost = len(key) + STEP_BYTES // STEP_KEYS

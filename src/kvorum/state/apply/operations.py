@@ -25,8 +25,6 @@ class KvOp(ParsedRequest):
 
 @final
 class RangeOp(KvOp):
-    """A RangeRequest."""
-
     __slots__ = (
         "count_only",
         "is_bounded",
@@ -105,8 +103,6 @@ class PutOp(KvOp):
 
 @final
 class DeleteOp(KvOp):
-    """A DeleteRangeRequest."""
-
     __slots__ = ("key", "prev_kv", "range_end")
 
     def __init__(self, key: bytes, range_end: bytes = b"", prev_kv: bool = False) -> None:

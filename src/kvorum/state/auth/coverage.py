@@ -52,7 +52,6 @@ class Coverage:
         return end if not end or key < end else None
 
     def has(self, key: bytes) -> bool:
-        """Return whether the key is covered."""
         return self._end_at(key) is not None
 
     def has_all(self, keys: KeySet) -> bool:

@@ -176,7 +176,6 @@ class JwtTokens:
 
     @property
     def keys(self) -> JwtKeys:
-        """The keys in use."""
         return self._keys
 
     @keys.setter

@@ -156,12 +156,10 @@ class SimpleTokens:
         return token
 
     def invalidate_user(self, username: str, revision: int = 0) -> None:
-        """Remove all tokens of a user."""
         for letters in [letters for letters, one in self._tokens.items() if one.user.username == username]:
             del self._tokens[letters]
 
     def invalidate_all(self, revision: int = 0) -> None:
-        """Remove all tokens."""
         self._tokens.clear()
 
     def _sweep(self) -> None:

@@ -123,7 +123,6 @@ class CatchUp:
 
     @property
     def has_work(self) -> bool:
-        """Whether there is work for ``step``."""
         large = [*self._large_new] if self._hub.is_full else self.large
         return bool(self.unsynced or large or self.with_room or self._hub.delivery or self.partly_read)
 

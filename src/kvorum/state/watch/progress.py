@@ -70,7 +70,6 @@ class ProgressTimer:
         heappush(self._due, (at, self._order, stream))
 
     def stream_closed(self) -> None:
-        """Note that a stream of the queue was closed."""
         self._closed += 1
         if 2 * self._closed > len(self._due) + _CLOSED_STREAMS_KEPT:
             self._closed = 0

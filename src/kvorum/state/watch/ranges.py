@@ -51,7 +51,6 @@ class RangeIndex[T]:
         return self._values.get((start, end))
 
     def values(self) -> list[T]:
-        """Return the values of all ranges."""
         return list(self._values.values())
 
     def add(self, start: bytes, end: bytes | None, value: T) -> None:

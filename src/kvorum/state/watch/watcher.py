@@ -30,7 +30,6 @@ def long_size(key: bytes, end: bytes) -> int:
 
 
 def encode_id(watch_id: int) -> bytes:
-    """Return ``WatchResponse.watch_id``, encoded."""
     return b"\x10" + varint(watch_id) if watch_id else b""
 
 

@@ -605,7 +605,6 @@ class Backend:
         return table
 
     def table_names(self) -> set[bytes]:
-        """Return the names of all tables of the database."""
         return set(self.file.tables)
 
     def _records_of(self, name: bytes) -> TableRecords:

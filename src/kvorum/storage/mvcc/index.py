@@ -71,7 +71,6 @@ def _bisect(past: bytes | bytearray, bound: bytes) -> int:
 
 
 def create_revision_in(state: bytes) -> int:
-    """Return the create revision from a key's state."""
     return int.from_bytes(state[:8] if len(state) < UPDATED_BYTES else state[12:20], "big")
 
 
@@ -94,7 +93,6 @@ def key_value_in(key: bytes, state: bytes) -> bytes:
 
 
 def version_in(state: bytes) -> int:
-    """Return the version from a key's state."""
     return 1 if len(state) < UPDATED_BYTES else int.from_bytes(state[20:28], "big")
 
 
@@ -472,7 +470,6 @@ class KeyIndex:
         self._dead = KeySet.of([key for key in interruptible(self._past) if key not in self._head])
 
     def swap_contents(self, other: KeyIndex) -> None:
-        """Exchange all keys with another index."""
         self._head, other._head = other._head, self._head
         self._past, other._past = other._past, self._past
         self._live, other._live = other._live, self._live

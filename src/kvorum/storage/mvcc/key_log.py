@@ -35,7 +35,6 @@ class KeyLog:
         self._forgotten = b""
 
     def add(self, key: bytes, revision: bytes) -> None:
-        """Append an entry."""
         self._keys.append(key)
         self._revisions.append(revision)
         self._size += len(key) + _ENTRY_BYTES

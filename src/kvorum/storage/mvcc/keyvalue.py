@@ -40,7 +40,6 @@ def lease_field(lease: int) -> bytes:
 
 
 def encode(key: bytes, create: int, mod: int, version: int, value: bytes, lease: int) -> bytes:
-    """Serialize a KeyValue."""
     kv = encode_around(
         key, revisions_field(create, mod, version), value, lease_field(lease) if lease else b""
     )
@@ -67,7 +66,6 @@ def encode_key(key: bytes) -> bytes:
 
 
 def key_of(kv: bytes) -> bytes:
-    """Return the key of a serialized KeyValue."""
     if not len(kv) or kv[0] != _KEY:
         return b""
     length = kv[1]
@@ -136,17 +134,14 @@ def create_revision_of(kv: bytes) -> int:
 
 
 def mod_revision_of(kv: bytes) -> int:
-    """Return the mod revision of a put."""
     return _number(_revisions_of(kv)[2])
 
 
 def version_of(kv: bytes) -> int:
-    """Return the version of a put."""
     return _number(_revisions_of(kv)[3])
 
 
 def value_of(kv: bytes) -> bytes:
-    """Return the value of a put."""
     found = _skip_revisions(kv, kv[1] + 2) if kv and kv[0] == _KEY and kv[1] < 0x80 else None
     at = (found or _revisions_of(kv)).end()
     if at == len(kv) or kv[at] != _VALUE:

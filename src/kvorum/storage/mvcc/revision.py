@@ -35,13 +35,11 @@ def revision(main: int, sub: int, tombstone: bool = False) -> bytes:
 
 
 def main_of(packed: bytes | bytearray) -> int:
-    """Return the main revision of a packed one."""
     main: int = _unpack_main(packed)[0]
     return main
 
 
 def sub_of(packed: bytes | bytearray) -> int:
-    """Return the sub revision of a packed one."""
     return int.from_bytes(packed[8:12], "big") >> 1
 
 

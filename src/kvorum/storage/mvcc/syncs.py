@@ -148,7 +148,6 @@ class Syncs:
         self._sync_seconds = self._clock() - started
 
     def synced(self) -> None:
-        """Record that ``sync`` has returned."""
         commit, self._taken = self._taken, None
         assert commit is not None, "a commit was taken"
         if commit.file is self._file and commit.number > self._synced_number:

@@ -35,8 +35,6 @@ class RangeResult:
 
 
 class RangeOptions(TypedDict, total=False):
-    """The options of a range request."""
-
     limit: int
     """The maximum number of KeyValues, 0 for all. It does not affect the count."""
     revision: int

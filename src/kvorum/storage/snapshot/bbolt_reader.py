@@ -117,7 +117,6 @@ class BboltReader:
         return max((key for _, key, _ in self._elements(subtree, name)), default=b"")
 
     def close(self) -> None:
-        """Unmap the file."""
         self._map.close()
 
     def __enter__(self) -> BboltReader:
@@ -228,7 +227,6 @@ class BboltReader:
         return _Page(flags, count, content, f"{name}, page {number}"), overflow + 1
 
     def _branch(self, page: _Page) -> list[int]:
-        """Return the children of a branch."""
         end = PAGE_HEADER_BYTES + page.size * ELEMENT_BYTES
         if not page.size or end > len(page.content):
             raise BboltError(f"{self.path}: {page.name}: a branch of {page.size}")

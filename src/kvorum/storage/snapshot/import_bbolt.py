@@ -50,8 +50,6 @@ IMPORT_ERRORS: Final = (BboltError, SchemaError, TreeError, BackendError, OSErro
 
 @dataclass(frozen=True)
 class ImportResult:
-    """The result of an import."""
-
     records: int
     unknown_buckets: tuple[bytes, ...]
     """Buckets that Kvorum does not know and that were skipped."""

@@ -43,12 +43,10 @@ class SaveDurations(NamedTuple):
 
 
 def snap_name(term: int, index: int) -> str:
-    """Return the file name of a snapshot."""
     return f"{term:016x}-{index:016x}.snap"
 
 
 def encode_snap_file(snapshot: Snapshot) -> bytes:
-    """Return the content of a .snap file."""
     data = encode_snapshot(snapshot)
     return b"\x08%b\x12%b%b" % (varint(crc32c(data)), varint(len(data)), data)
 

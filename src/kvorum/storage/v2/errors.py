@@ -102,12 +102,10 @@ class V2Error(Exception):
 
     @property
     def message(self) -> str:
-        """The text for the code."""
         return MESSAGES[self.code]
 
     @property
     def status(self) -> int:
-        """The HTTP status of the response."""
         return STATUSES.get(self.code, 400)
 
     def __str__(self) -> str:

@@ -160,7 +160,6 @@ class V2Watcher:
         self.wake: Callable[[], None] = _nothing
 
     def add(self, events: Iterable[V2Event]) -> None:
-        """Append events."""
         for event in events:
             self.events.append(event)
             self.last_index = event.index

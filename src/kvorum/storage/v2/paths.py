@@ -31,7 +31,6 @@ def clean(path: str) -> str:
 
 
 def join(parent: str, name: str) -> str:
-    """Return the path of a child."""
     return parent + name if parent == "/" else f"{parent}/{name}"
 
 

@@ -493,7 +493,6 @@ class V2Store:
         return V2Event(action, view, old.view(path, now), self.index)
 
     def _parent_of(self, path: str) -> TreeNode:
-        """Return the directory of an existing node."""
         return self.find(path.rpartition("/")[0] or "/")
 
     def _remove(self, action: str, path: str, counter: int) -> Steps[V2Event]:

@@ -100,7 +100,6 @@ class Records:
         return unpack_log_index(self._state.get(LACKS_KEY))
 
     def put_node(self, node: TreeNode) -> None:
-        """Store a node."""
         name = node.name.encode("utf-8", "surrogateescape")
         flags = _HAS_PARENT if node.children is None else _HAS_PARENT | _DIR
         head = _NODE_AND_PARENT.pack(
@@ -116,7 +115,6 @@ class Records:
         self._node.put(_NODE_KEY.pack(node.id), record, is_adjacent)
 
     def delete_node(self, node: TreeNode) -> None:
-        """Delete a node."""
         self._node.delete(_NODE_KEY.pack(node.id))
 
     def nodes(self) -> Iterator[tuple[bytes, bytes]]:
@@ -149,7 +147,6 @@ class Records:
 
 
 def pack_log_index(index: int) -> bytes:
-    """Return the record for a log index."""
     return index.to_bytes(8, "big")
 
 

@@ -55,7 +55,6 @@ class TtlQueue:
             del self._nodes[key]
 
     def path_of(self, node: TreeNode) -> str:
-        """Return the path of a node in the queue."""
         return self._key_of[node.id][_TIME_BYTES:].decode("utf-8", "surrogatepass")
 
     def clear_gradually(self) -> None:

@@ -102,9 +102,7 @@ class Disk(Protocol):
         """Make everything written to the file durable."""
         ...
 
-    def truncate(self, handle: int, size: int) -> None:
-        """Set the size of the file."""
-        ...
+    def truncate(self, handle: int, size: int) -> None: ...
 
     def preallocate(self, handle: int, size: int) -> None:
         """Grow the file to ``size`` with zeros, and reserve the space if the file system supports it."""
@@ -126,9 +124,7 @@ class Disk(Protocol):
         """Rename a file or directory. This replaces a file or an empty directory that has the new name."""
         ...
 
-    def unlink(self, path: str) -> None:
-        """Remove a file."""
-        ...
+    def unlink(self, path: str) -> None: ...
 
     def sync_dir(self, path: str) -> None:
         """Make creations, renames and removals in a directory durable."""
@@ -148,7 +144,6 @@ class OsDisk:
         """The process that has locked each handle."""
 
     def open(self, path: str, *, write: bool = False, create: bool = False) -> int:
-        """See :class:`Disk`."""
         if write or create:
             check_not_replaced(path)
         try:
@@ -160,7 +155,6 @@ class OsDisk:
         return os.open(path, flags, PRIVATE_FILE_MODE)
 
     def close(self, handle: int) -> None:
-        """See :class:`Disk`."""
         if self._locked_by.pop(handle, 0) == os.getpid():
             with suppress(OSError):  # a fork of a program that embeds the member would keep the lock
                 _set_lock(handle, fcntl.F_UNLCK, fcntl.LOCK_UN)
@@ -181,11 +175,9 @@ class OsDisk:
         return True
 
     def size(self, handle: int) -> int:
-        """See :class:`Disk`."""
         return os.fstat(handle).st_size
 
     def pread(self, handle: int, size: int, offset: int) -> bytes:
-        """See :class:`Disk`."""
         data = os.pread(handle, size, offset)
         if len(data) == size or not data:
             return data
@@ -198,13 +190,11 @@ class OsDisk:
         return b"".join(parts)
 
     def pwrite(self, handle: int, data: bytes, offset: int) -> None:
-        """See :class:`Disk`."""
         written = os.pwrite(handle, data, offset)
         while written < len(data):
             written += os.pwrite(handle, data[written:], offset + written)
 
     def write_durable(self, handle: int, data: bytes, offset: int) -> None:
-        """See :class:`Disk`."""
         if self._has_durable_write:
             try:
                 written = os.pwritev(handle, (data,), offset, _RWF_DSYNC)
@@ -220,17 +210,14 @@ class OsDisk:
         self.fdatasync(handle)
 
     def rewrite(self, handle: int, data: bytes, offset: int) -> None:
-        """See :class:`Disk`."""
         drop_cache(handle, offset, REWRITE_BYTES)
         self.pwrite(handle, data, offset)
 
     def fdatasync(self, handle: int) -> None:
-        """See :class:`Disk`."""
         if self._synced:
             sync_file(handle, data_only=True)
 
     def truncate(self, handle: int, size: int) -> None:
-        """See :class:`Disk`."""
         os.ftruncate(handle, size)
 
     def preallocate(self, handle: int, size: int) -> None:
@@ -254,15 +241,12 @@ class OsDisk:
                 os.ftruncate(handle, size)
 
     def exists(self, path: str) -> bool:
-        """See :class:`Disk`."""
         return presence.exists(path)
 
     def list(self, path: str) -> list[str]:
-        """See :class:`Disk`."""
         return sorted(os.listdir(path))
 
     def make_dirs(self, path: str) -> None:
-        """See :class:`Disk`."""
         if presence.is_dir(path):
             return
         check_not_replaced(path)
@@ -277,17 +261,14 @@ class OsDisk:
         self.sync_dir(above or ".")
 
     def rename(self, old: str, new: str) -> None:
-        """See :class:`Disk`."""
         check_not_replaced(new)
         os.rename(old, new)
 
     def unlink(self, path: str) -> None:
-        """See :class:`Disk`."""
         check_not_replaced(path)
         os.unlink(path)
 
     def sync_dir(self, path: str) -> None:
-        """See :class:`Disk`."""
         check_not_replaced(path)
         if self._synced:
             sync_path(path)

@@ -159,7 +159,6 @@ class MemoryDisk:
         return other
 
     def open_handles(self) -> int:
-        """Return the number of open files."""
         return len(self._handles)
 
     def _call(self) -> None:

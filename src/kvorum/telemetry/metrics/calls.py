@@ -12,8 +12,6 @@ from kvorum.telemetry.metrics.registry import Labels, Metrics, MetricValue
 
 
 class MethodStatistics(Protocol):
-    """The counters of one method."""
-
     @property
     def service(self) -> str:
         """Full name of the service."""

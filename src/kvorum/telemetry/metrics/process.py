@@ -22,7 +22,6 @@ _STAT_RESIDENT: Final = 21
 
 
 def bind_process(metrics: Metrics) -> None:
-    """Expose the metrics of the process."""
     metrics.bind("kvorum_closed_connections_total", lambda: {(limit,): n for limit, n in CLOSED.items()})
     metrics.bind("process_cpu_seconds_total", _cpu_seconds)
     metrics.bind("process_virtual_memory_max_bytes", lambda: _limit(resource.RLIMIT_AS))

@@ -136,7 +136,6 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connections."""
         self._portal.run(self._session.close())
         self._portal.close()
 

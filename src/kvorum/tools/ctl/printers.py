@@ -47,32 +47,25 @@ class Printer:
         self.value_only = False
 
     def line(self, text: str = "") -> None:
-        """Write one line of text."""
         self.writer.out(text.encode("utf-8", "surrogateescape") + b"\n")
 
     def answer(self, response: Message) -> None:
-        """Print a response."""
         raise self.unsupported()
 
     def events(self, response: pb.WatchResponse) -> None:
-        """Print the events of a watch."""
         raise self.unsupported()
 
     def members(self, response: pb.MemberListResponse) -> None:
-        """Print the members of the cluster."""
         header = ("ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner")
         self._table(header, _member_rows(response))
 
     def health(self, healths: Sequence[Health]) -> None:
-        """Print the endpoints' health."""
         self._table(_HEALTH_HEADER, _health_rows(healths))
 
     def statuses(self, statuses: Statuses) -> None:
-        """Print the endpoints' status."""
         self._table(_STATUS_HEADER, _status_rows(statuses))
 
     def hashes(self, hashes: Hashes) -> None:
-        """Print the hashes of the endpoints' keys."""
         rows = [[endpoint, str(answer.hash), str(answer.hash_revision)] for endpoint, answer in hashes]
         self._table(("endpoint", "hash", "hash_revision"), rows)
 
@@ -90,7 +83,6 @@ class SimplePrinter(Printer):
     format = "simple"
 
     def answer(self, response: Message) -> None:
-        """Print a response."""
         if isinstance(response, pb.RangeResponse):
             self._pairs(response.kvs)
         elif isinstance(response, pb.PutResponse):
@@ -109,7 +101,6 @@ class SimplePrinter(Printer):
                 self.line(line)
 
     def events(self, response: pb.WatchResponse) -> None:
-        """Print the events of a watch."""
         for event in response.events:
             self.line(enum_name(mvccpb.Event.EventType, event.type))
             self._pairs([event.prev_kv] if event.HasField("prev_kv") else [])
@@ -158,7 +149,6 @@ class FieldsPrinter(Printer):
         self.raw(name, f"{number:x}" if self.hexadecimal else str(number))
 
     def answer(self, response: Message) -> None:
-        """Print a response."""
         if isinstance(response, response_format.WITHOUT_FIELDS):
             raise self.unsupported()
         header = getattr(response, "header", None)
@@ -184,7 +174,6 @@ class FieldsPrinter(Printer):
                 self.line(f'"{name}" : {value}'.rstrip(" ") if name else "")
 
     def events(self, response: pb.WatchResponse) -> None:
-        """Print the events of a watch."""
         self._header(response.header)
         for event in response.events:
             self.line(f'"Type" : {enum_name(mvccpb.Event.EventType, event.type)}')
@@ -209,7 +198,6 @@ class FieldsPrinter(Printer):
         self.raw(f"{prefix}Lease", lease)
 
     def members(self, response: pb.MemberListResponse) -> None:
-        """Print the fields of each member."""
         self._header(response.header)
         for member in response.members:
             self.id("ID", member.ID)
@@ -222,7 +210,6 @@ class FieldsPrinter(Printer):
             self.line()
 
     def health(self, healths: Sequence[Health]) -> None:
-        """Print each endpoint's health."""
         for item in healths:
             self.field("Endpoint", item.endpoint)
             self.field("Health", item.healthy)
@@ -231,7 +218,6 @@ class FieldsPrinter(Printer):
             self.line()
 
     def statuses(self, statuses: Statuses) -> None:
-        """Print each endpoint's status."""
         for endpoint, status in statuses:
             self._header(status.header)
             self.field("Version", status.version)
@@ -250,7 +236,6 @@ class FieldsPrinter(Printer):
             self.line()
 
     def hashes(self, hashes: Hashes) -> None:
-        """Print each endpoint's hash."""
         for endpoint, answer in hashes:
             self._header(answer.header)
             self.field("Endpoint", endpoint)
@@ -321,7 +306,6 @@ class ProtobufPrinter(Printer):
         self.answer(response)
 
     def events(self, response: pb.WatchResponse) -> None:
-        """Print a watch response."""
         kept = pb.WatchResponse(header=response.header, events=response.events)
         self.answer(kept)
 
@@ -341,7 +325,6 @@ class TerminalPrinter(SimplePrinter):
     """Prints lists as tables if the terminal is wide enough, and all else like `SimplePrinter`."""
 
     def health(self, healths: Sequence[Health]) -> None:
-        """Print the endpoints."""
         if not self._print_if_fitting(_HEALTH_HEADER, _health_rows(healths)):
             super().health(healths)
 

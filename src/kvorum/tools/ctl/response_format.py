@@ -52,7 +52,6 @@ _ALREADY_EXPIRED: Final = -1
 
 
 def simple_lines(response: Message) -> Iterator[str]:
-    """Yield the lines of a response in the format ``simple``."""
     if isinstance(response, pb.LeaseGrantResponse):
         yield f"lease {lease_id(response.ID)} granted with TTL({response.TTL}s)"
     elif isinstance(response, pb.LeaseKeepAliveResponse):

@@ -29,7 +29,6 @@ class StandardStreams:
         self.passwords: Final = Passwords()
 
     def out(self, data: bytes) -> None:
-        """Write to stdout."""
         sys.stdout.buffer.write(harmless(data, sys.stdout))
 
     def error(self, text: str) -> None:
@@ -38,7 +37,6 @@ class StandardStreams:
         sys.stderr.write(harmless_text(text, sys.stderr))
 
     def flush(self) -> None:
-        """Flush stdout."""
         sys.stdout.flush()
 
     def columns(self) -> int:
@@ -130,7 +128,6 @@ class Session:
         return self.client.call(method, request, response, endpoint)
 
     def range(self, request: pb.RangeRequest) -> pb.RangeResponse:
-        """Read keys."""
         return self.call("KV/Range", request, pb.RangeResponse)
 
     def stream[R: Message](self, method: str, request: Message, response: type[R]) -> ResponseStream[R]:

@@ -41,8 +41,6 @@ class DataDirError(Exception):
 
 @dataclass(frozen=True)
 class DataDir:
-    """The paths of one member's files."""
-
     root: Path
     wal_dir: str = ""
     """The member's ``--wal-dir``, if it has one."""
@@ -66,19 +64,16 @@ class DataDir:
 
     @property
     def member(self) -> Path:
-        """The member's folder."""
         return self.moved or layout.member_folder(self.root)
 
     @property
     def wal(self) -> Path:
-        """Folder of the WAL segments."""
         if self.moved:
             return Path(self.wal_dir or self.moved / "wal")
         return layout.wal_folder(self.root, self.wal_dir)
 
     @property
     def snap(self) -> Path:
-        """Folder of the snapshots."""
         return self.member / "snap"
 
     @property

@@ -101,7 +101,6 @@ def entry_types(entry: Entry) -> frozenset[str]:
 
 
 def entry_line(entry: Entry, *, full: bool) -> str:
-    """Return an entry as one line of text."""
     head = f"{entry.term:4d}\t{entry.index:10d}\t"
     if entry.type != ENTRY_NORMAL:
         return f"{head}conf\t{_conf_change(entry)}"

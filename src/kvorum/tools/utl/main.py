@@ -245,7 +245,6 @@ def _dump_wal_options() -> list[Flag]:
 
 
 def _dump_wal(words: Words, params: Params) -> None:
-    """Print the log."""
     types = frozenset(filter(None, params["entry_type"].split(",")))
     unknown = sorted(types - frozenset(ENTRY_TYPES))
     if unknown:
@@ -270,7 +269,6 @@ def _dump_keys_options() -> list[Flag]:
 
 
 def _dump_keys(words: Words, params: Params) -> None:
-    """Print the keys."""
     as_json = _only(params, "simple") if params["history"] else _only(params, "simple", "json")
     prefix = os.fsencode(params["prefix"])
     chosen = Selection(prefix, params["rev"], params["limit"], params["keys_only"], as_json)

@@ -21,7 +21,6 @@ _USUAL_RETENTION: Final = "168h"
 
 
 def prune_options() -> list[Flag]:
-    """Return the flags of ``archive prune``."""
     return [
         Flag(
             "retention",

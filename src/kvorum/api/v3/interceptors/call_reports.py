@@ -67,7 +67,6 @@ class HandlingTimes(Interceptor):
         return HandlingTimes(self._counters, self.durations, labels)
 
     def end(self, call: CallRecord) -> None:
-        """Observe the duration."""
         self.durations.observe(self._labels, self._counters.clock() - call.started)
 
 

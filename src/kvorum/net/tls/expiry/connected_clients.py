@@ -57,7 +57,6 @@ class ConnectedClients:
         return partial(self._remove, client)
 
     def current(self) -> list[ConnectedClient]:
-        """Return the clients that are connected now."""
         return list(self._clients.values())
 
     def _remove(self, client: ConnectedClient) -> None:

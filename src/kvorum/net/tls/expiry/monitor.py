@@ -60,7 +60,6 @@ class ExpiryMonitor:
             self._task = asyncio.get_running_loop().create_task(self._run())
 
     def stop(self) -> None:
-        """End the checks."""
         if self._task is not None:
             self._task.cancel()
 

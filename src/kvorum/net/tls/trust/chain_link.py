@@ -92,7 +92,6 @@ class ChainLink:
 
     @cached_property
     def extensions(self) -> dict[x509.ObjectIdentifier, Any]:
-        """The values of all extensions."""
         return {one.oid: one.value for one in self.parsed.extensions}
 
     @cached_property
@@ -102,7 +101,6 @@ class ChainLink:
         return [name for name in found if isinstance(name, name_constraints.KINDS)]
 
     def names_of(self, kind: type[x509.GeneralName]) -> list[str]:
-        """Return the alternative names of one kind."""
         return [str(name.value) for name in self.names if isinstance(name, kind)]
 
     @cached_property
@@ -137,7 +135,6 @@ class ChainLink:
 
     @cached_property
     def key(self) -> object:
-        """The public key."""
         key = self.parsed.public_key()
         if isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name not in _CURVES:
             raise ValueError("unsupported elliptic curve")

@@ -160,7 +160,6 @@ class PageFile:
         self._map: mmap.mmap | None = None
 
     def close(self) -> None:
-        """Close the file."""
         os.close(self._handle)
         if self._sink >= 0:
             os.close(self._sink)

@@ -104,7 +104,6 @@ class DamagedFile:
                         yield record
 
     def close(self) -> None:
-        """Close the file."""
         self._file.close()
 
     def __enter__(self) -> DamagedFile:

@@ -155,7 +155,6 @@ class Walk:
         return tables
 
     def check(self, tree: PageTree) -> Steps[None]:
-        """Check the pages of a table."""
         cursor = TreeCursor(self, self._file, tree, with_values=False)
         while cursor.advance():
             if cursor.leaf_pages % _PAGES_PER_STEP == 0 or cursor.has_large_values:

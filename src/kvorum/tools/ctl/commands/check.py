@@ -54,12 +54,10 @@ _MEMORY: Final = "process_resident_memory_bytes"
 
 
 def perf_options() -> list[Flag]:
-    """Return the flags of ``check perf``."""
     return _options("/etcdctl-check-perf/")
 
 
 def datascale_options() -> list[Flag]:
-    """Return the flags of ``check datascale``."""
     return _options("/etcdctl-check-datascale/")
 
 

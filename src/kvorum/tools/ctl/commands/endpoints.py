@@ -31,7 +31,6 @@ def endpoint_options() -> list[Flag]:
 
 
 def hashkv_options() -> list[Flag]:
-    """Return the flags of ``endpoint hashkv``."""
     return [*endpoint_options(), Flag("rev", INT, "0", "hash up to this revision")]
 
 
@@ -79,7 +78,6 @@ def _listed_at(session: Session, endpoint: str) -> list[str]:
 
 
 def member_list(session: Session, *, linearizable: bool = True) -> pb.MemberListResponse:
-    """Return the members."""
     request = pb.MemberListRequest(linearizable=linearizable)
     return session.call("Cluster/MemberList", request, pb.MemberListResponse)
 
@@ -123,7 +121,6 @@ def _alarms(client: Client) -> str:
 
 
 def run_status(session: Session, words: Words, params: Params) -> None:
-    """Print each endpoint's status."""
     statuses, failed = [], False
     for endpoint in _inspected(session, params):
         try:

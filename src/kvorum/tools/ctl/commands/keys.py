@@ -59,7 +59,6 @@ def is_serializable(params: Params) -> bool:
 
 
 def get_options() -> list[Flag]:
-    """Return the flags of ``get``."""
     return [
         consistency_option(),
         Flag("order", STRING, "", "ASCEND or DESCEND"),
@@ -80,7 +79,6 @@ def get_options() -> list[Flag]:
 
 
 def put_options() -> list[Flag]:
-    """Return the flags of ``put``."""
     return [
         Flag("lease", STRING, "0", "lease to attach, in hexadecimal"),
         Flag("prev-kv", BOOL, "false", "print the previous key-value"),
@@ -90,7 +88,6 @@ def put_options() -> list[Flag]:
 
 
 def del_options() -> list[Flag]:
-    """Return the flags of ``del``."""
     return [
         Flag("prefix", BOOL, "false", "delete all keys with this prefix"),
         Flag("prev-kv", BOOL, "false", "print the deleted key-values"),
@@ -100,7 +97,6 @@ def del_options() -> list[Flag]:
 
 
 def compaction_options() -> list[Flag]:
-    """Return the flags of ``compaction``."""
     return [Flag("physical", BOOL, "false", "wait until the old revisions are deleted from disk")]
 
 
@@ -244,7 +240,6 @@ def delete_request(words: Words, params: Params) -> pb.DeleteRangeRequest:
 
 
 def run_get(session: Session, words: Words, params: Params) -> None:
-    """Run ``get`` and print the response."""
     request = range_request(words, params)
     if params["stream"]:
         response = pb.RangeResponse()
@@ -263,13 +258,11 @@ def run_get(session: Session, words: Words, params: Params) -> None:
 
 
 def run_put(session: Session, words: Words, params: Params) -> None:
-    """Run ``put`` and print the response."""
     request = put_request(words, params, session.streams.read)
     session.printer.answer(session.call("KV/Put", request, pb.PutResponse))
 
 
 def run_del(session: Session, words: Words, params: Params) -> None:
-    """Run ``del`` and print the response."""
     request = delete_request(words, params)
     session.printer.answer(session.call("KV/DeleteRange", request, pb.DeleteRangeResponse))
 

@@ -26,7 +26,6 @@ _WARNING: Final = (
 
 
 def options() -> list[Flag]:
-    """Return the flags of ``lease prune``."""
     return [
         Flag("include-recent", BOOL, "false", "also revoke leases that a live client may still be renewing"),
         Flag("min-ttl", DURATION, f"{MIN_TTL_MINUTES}m", "keep leases that expire sooner"),

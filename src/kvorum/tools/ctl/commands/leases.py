@@ -28,17 +28,14 @@ _NO_WORKING_LEADER: Final = (ERR_NO_LEADER.message, "not a primary lessor")
 
 
 def time_to_live_options() -> list[Flag]:
-    """Return the flags of ``lease timetolive``."""
     return [Flag("keys", BOOL, "false", "print the keys of the lease")]
 
 
 def keep_alive_options() -> list[Flag]:
-    """Return the flags of ``lease keep-alive``."""
     return [Flag("once", BOOL, "false", "renew the lease only once")]
 
 
 def run_grant(session: Session, words: Words, params: Params) -> None:
-    """Grant a lease."""
     if len(words) != 1:
         raise CtlError(EXIT_BAD_ARGUMENTS, "lease grant command needs TTL argument")
     text = words[0].decode("utf-8", "surrogateescape")
@@ -81,7 +78,6 @@ def run_time_to_live(session: Session, words: Words, params: Params) -> None:
 
 
 def run_list(session: Session, words: Words, params: Params) -> None:
-    """Print all leases."""
     try:
         response = session.call("Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse)
     except CallError as error:

@@ -30,12 +30,10 @@ _POLL_SECONDS: Final = 0.05
 
 
 def lock_options() -> list[Flag]:
-    """Return the flags of ``lock``."""
     return [Flag("ttl", INT, "10", "seconds until the lock expires if this process dies or hangs")]
 
 
 def elect_options() -> list[Flag]:
-    """Return the flags of ``elect``."""
     return [Flag("listen", BOOL, "false", "print the leaders and do not campaign", short="l")]
 
 

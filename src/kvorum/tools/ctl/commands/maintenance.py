@@ -38,7 +38,6 @@ _PART: Final = ".kvorumctl.part"
 
 
 def snapshot_save_options() -> list[Flag]:
-    """Return the flags of ``snapshot save``."""
     return [
         Flag("stdout", BOOL, "false", "write the snapshot to a pipe instead of a file"),
         Flag("allow-stale", BOOL, "false", "also save a member that may lack writes, as without a quorum"),
@@ -203,7 +202,6 @@ def _private(path: str, flags: int) -> int:
 
 
 def run_alarm_list(session: Session, words: Words, params: Params) -> None:
-    """Print the active alarms."""
     request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
     session.printer.answer(session.call("Maintenance/Alarm", request, pb.AlarmResponse))
 

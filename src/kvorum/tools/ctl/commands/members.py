@@ -25,7 +25,6 @@ _PROMOTION_RETRY_SECONDS: Final = 1.0
 
 
 def add_options() -> list[Flag]:
-    """Return the flags of ``member add``."""
     return [
         Flag("peer-urls", STRING, "", "comma-separated peer URLs of the new member"),
         Flag("learner", BOOL, "false", "add the member as a non-voting learner"),
@@ -33,17 +32,14 @@ def add_options() -> list[Flag]:
 
 
 def update_options() -> list[Flag]:
-    """Return the flags of ``member update``."""
     return [Flag("peer-urls", STRING, "", "comma-separated new peer URLs of the member")]
 
 
 def promote_options() -> list[Flag]:
-    """Return the flags of ``member promote``."""
     return [Flag("wait", BOOL, "false", "retry until the learner has caught up")]
 
 
 def list_options() -> list[Flag]:
-    """Return the flags of ``member list``."""
     return [consistency_option()]
 
 
@@ -78,7 +74,6 @@ def run_add(session: Session, words: Words, params: Params) -> None:
 
 
 def run_remove(session: Session, words: Words, params: Params) -> None:
-    """Remove a member."""
     number = _member(words)
     request = pb.MemberRemoveRequest(ID=number)
     _changed(
@@ -116,7 +111,6 @@ def run_promote(session: Session, words: Words, params: Params) -> None:
 
 
 def run_list(session: Session, words: Words, params: Params) -> None:
-    """Print the members."""
     session.printer.members(member_list(session, linearizable=not is_serializable(params)))
 
 

@@ -41,7 +41,6 @@ _NUMBERS: Final = {
 
 
 def txn_options() -> list[Flag]:
-    """Return the flags of ``txn``."""
     return [Flag("interactive", BOOL, "false", "prompt for each block", short="i")]
 
 

@@ -37,7 +37,6 @@ _NO_END: Final = b"\0"
 
 
 def add_options() -> list[Flag]:
-    """Return the flags of ``user add``."""
     return [
         Flag("interactive", BOOL, "true", "ask for the password; otherwise read it from stdin"),
         Flag("new-user-password", STRING, "", "the password"),
@@ -46,12 +45,10 @@ def add_options() -> list[Flag]:
 
 
 def password_options() -> list[Flag]:
-    """Return the flags of ``user passwd``."""
     return [Flag("interactive", BOOL, "true", "ask for the password; otherwise read it from stdin")]
 
 
 def get_options() -> list[Flag]:
-    """Return the flags of ``user get``."""
     return [Flag("detail", BOOL, "false", "print the permissions of the user's roles")]
 
 
@@ -64,7 +61,6 @@ def permission_options() -> list[Flag]:
 
 
 def enable_options() -> list[Flag]:
-    """Return the flags of ``auth enable``."""
     text = "first give root the password of --user root, unless it has a password (Kvorum only)"
     return [Flag("create-root", BOOL, "false", text)]
 
@@ -73,7 +69,6 @@ def enable_options() -> list[Flag]:
 
 
 def run_user_add(session: Session, words: Words, params: Params) -> None:
-    """Add a user."""
     (name,) = _texts(words, 1, "user add command requires user name as its argument")
     password = ""
     if params["no_password"] and params["new_user_password"]:
@@ -94,7 +89,6 @@ def run_user_add(session: Session, words: Words, params: Params) -> None:
 
 
 def run_user_delete(session: Session, words: Words, params: Params) -> None:
-    """Delete a user."""
     (name,) = _texts(words, 1, "user delete command requires user name as its argument")
     request = pb.AuthUserDeleteRequest(name=name)
     _change(session, "UserDelete", request, pb.AuthUserDeleteResponse, f"User {name} deleted")
@@ -114,13 +108,11 @@ def run_user_get(session: Session, words: Words, params: Params) -> None:
 
 
 def run_user_list(session: Session, words: Words, params: Params) -> None:
-    """Print the names of all users."""
     found = session.call("Auth/UserList", pb.AuthUserListRequest(), pb.AuthUserListResponse)
     session.show(found, found.users)
 
 
 def run_user_password(session: Session, words: Words, params: Params) -> None:
-    """Change a user's password."""
     (name,) = _texts(words, 1, "user passwd command requires user name as its argument")
     password = session.streams.passwords.new(name, interactive=params["interactive"])
     _refuse_empty(password)
@@ -129,7 +121,6 @@ def run_user_password(session: Session, words: Words, params: Params) -> None:
 
 
 def run_user_grant_role(session: Session, words: Words, params: Params) -> None:
-    """Give a role to a user."""
     user, role = _texts(words, 2, "user grant command requires user name and role name as its argument")
     request = pb.AuthUserGrantRoleRequest(user=user, role=role)
     text = f"Role {role} is granted to user {user}"
@@ -137,7 +128,6 @@ def run_user_grant_role(session: Session, words: Words, params: Params) -> None:
 
 
 def run_user_revoke_role(session: Session, words: Words, params: Params) -> None:
-    """Take a role from a user."""
     user, role = _texts(words, 2, "user revoke-role requires user name and role name as its argument")
     request = pb.AuthUserRevokeRoleRequest(name=user, role=role)
     text = f"Role {role} is revoked from user {user}"
@@ -154,7 +144,6 @@ def _refuse_empty(password: str) -> None:
 
 
 def run_role_add(session: Session, words: Words, params: Params) -> None:
-    """Add a role."""
     (role,) = _texts(words, 1, "role add command requires role name as its argument")
     _change(
         session, "RoleAdd", pb.AuthRoleAddRequest(name=role), pb.AuthRoleAddResponse, f"Role {role} created"
@@ -162,7 +151,6 @@ def run_role_add(session: Session, words: Words, params: Params) -> None:
 
 
 def run_role_delete(session: Session, words: Words, params: Params) -> None:
-    """Delete a role."""
     (role,) = _texts(words, 1, "role delete command requires role name as its argument")
     request = pb.AuthRoleDeleteRequest(role=role)
     _change(session, "RoleDelete", request, pb.AuthRoleDeleteResponse, f"Role {role} deleted")
@@ -175,7 +163,6 @@ def run_role_get(session: Session, words: Words, params: Params) -> None:
 
 
 def run_role_list(session: Session, words: Words, params: Params) -> None:
-    """Print the names of all roles."""
     found = session.call("Auth/RoleList", pb.AuthRoleListRequest(), pb.AuthRoleListResponse)
     session.show(found, found.roles)
 
@@ -201,7 +188,6 @@ def run_role_grant_permission(session: Session, words: Words, params: Params) ->
 
 
 def run_role_revoke_permission(session: Session, words: Words, params: Params) -> None:
-    """Take a permission from a role."""
     if len(words) < 2:
         raise CtlError(
             EXIT_BAD_ARGUMENTS,
@@ -238,7 +224,6 @@ def _print_role(session: Session, role: str) -> None:
 
 
 def _role_lines(role: str, permissions: Sequence[Permission]) -> Iterator[str]:
-    """Yield the lines that describe a role."""
     yield f"Role {role}"
     for title, kind in (("KV Read:", Permission.READ), ("KV Write:", Permission.WRITE)):
         yield title

@@ -38,7 +38,6 @@ _RANGE_END: Final = "ETCDCTL_WATCH_RANGE_END"
 
 
 def watch_options() -> list[Flag]:
-    """Return the flags of ``watch``."""
     return [
         Flag("interactive", BOOL, "false", "read watch commands from stdin, line by line", short="i"),
         Flag("prefix", BOOL, "false", "watch all keys with this prefix"),

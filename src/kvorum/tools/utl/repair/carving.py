@@ -86,7 +86,6 @@ class Leaves:
                 yield key, value
 
     def close(self) -> None:
-        """Close the file."""
         self._file.close()
 
 

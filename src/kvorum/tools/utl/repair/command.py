@@ -19,7 +19,6 @@ _SHOWN_FINDINGS: Final = 5
 
 
 def repair_options() -> list[Flag]:
-    """Return the flags of the command."""
     return [
         Flag("wal-dir", STRING, "", "the member's --wal-dir, if it had one"),
         Flag("out", STRING, "", "the directory to create (required)"),

@@ -59,8 +59,6 @@ _BATCH_BYTES: Final = 1 << 20
 
 @dataclass(frozen=True)
 class Options:
-    """The flags of a repair."""
-
     out: Path
     out_wal_dir: str
     archive_url: str

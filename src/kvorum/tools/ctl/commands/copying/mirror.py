@@ -58,7 +58,6 @@ WITHOUT_V2: Final = Flag("without-v2", BOOL, "false", "copy all v3 keys although
 
 
 def mirror_options() -> list[Flag]:
-    """Return the flags of ``make-mirror``."""
     return [
         Flag("prefix", STRING, "", "copy only keys with this prefix"),
         Flag("rev", INT, "0", "copy only the changes from this revision on"),

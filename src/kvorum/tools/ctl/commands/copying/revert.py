@@ -53,7 +53,6 @@ type Say = Callable[[str], None]
 
 
 def revert_options() -> list[Flag]:
-    """Return the flags of ``revert``."""
     return [
         Flag("to-revision", INT, "0", "revert to this revision"),
         Flag("to-time", STRING, "", "revert to this time, such as '2026-12-29 10:15' or '10 minutes ago'"),

@@ -44,7 +44,6 @@ _ADVICE: Final = {
 
 
 def export_options() -> list[Flag]:
-    """Return the flags of ``export``."""
     return [
         Flag("rev", INT, "0", "export the keys at this revision"),
         Flag("text", BOOL, "false", "print keys and values as text instead of Base64"),
@@ -54,7 +53,6 @@ def export_options() -> list[Flag]:
 
 
 def import_options() -> list[Flag]:
-    """Return the flags of ``import``."""
     return [
         Flag("text", BOOL, "false", "the keys and values are text"),
         Flag("base64", BOOL, "false", "the keys and values are in Base64"),
@@ -65,7 +63,6 @@ def import_options() -> list[Flag]:
 
 
 def history_options() -> list[Flag]:
-    """Return the flags of ``history``."""
     return [
         Flag("prefix", BOOL, "false", "print the changes of all keys with this prefix"),
         Flag("times", BOOL, "false", "print the time after each revision, as on a terminal"),
@@ -73,7 +70,6 @@ def history_options() -> list[Flag]:
 
 
 def diff_options() -> list[Flag]:
-    """Return the flags of ``diff``."""
     return [
         Flag("rev", INT, "0", "the older revision (required)"),
         Flag("to-rev", INT, "0", "the newer revision, if not the current one"),

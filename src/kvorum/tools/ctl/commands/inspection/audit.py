@@ -25,7 +25,6 @@ _CALLER: Final = ("user", "certificate", "via")
 
 
 def audit_options() -> list[Flag]:
-    """Return the flags of ``audit``."""
     return [
         Flag("prefix", BOOL, "false", "lines about all keys with this prefix"),
         Flag("deletions", BOOL, "false", "only lines that delete keys"),

@@ -13,7 +13,6 @@ from kvorum.tools.ctl.session import Session
 
 
 def slow_options() -> list[Flag]:
-    """Return the flags of ``slow``."""
     return [Flag("limit", INT, "20", "print this many of the newest requests; 0 prints all")]
 
 

@@ -31,12 +31,10 @@ _NO_HISTORY: Final = (
 
 
 def ls_options() -> list[Flag]:
-    """Return the flags of ``ls``."""
     return [Flag("match", STRING, "", "list only names that match this pattern, such as 'web-*'"), _SEPARATOR]
 
 
 def du_options() -> list[Flag]:
-    """Return the flags of ``du``."""
     return [Flag("limit", INT, "15", "maximum rows in each list"), _SEPARATOR]
 
 

@@ -24,7 +24,6 @@ _RATES: Final = ("REQUESTS/S", "REFUSED/S", "IN/S", "OUT/S", "WATCHES")
 
 
 def top_options() -> list[Flag]:
-    """Return the flags of ``top``."""
     return [
         Flag("once", BOOL, "false", "print once, as it does if the output is not a terminal"),
         Flag("by", STRING, ",".join(COLUMNS), "the columns to group by"),
