@@ -63,7 +63,6 @@ class MemoryTable:
         self.records: Final[dict[bytes, bytes]] = {}
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the value of a key, or None if the key is missing."""
         assert 0 < len(key) <= _MAX_KEY_BYTES, "LMDB rejects this key"
         return self.records.get(key)
 

@@ -56,7 +56,6 @@ class Url:
 
     @property
     def secure(self) -> bool:
-        """Whether the scheme requires TLS."""
         return self.scheme in ("https", "unixs")
 
     @property

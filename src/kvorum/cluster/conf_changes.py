@@ -165,7 +165,6 @@ class Change:
 
     @property
     def is_addition(self) -> bool:
-        """Whether the change adds a voter or a learner."""
         return self.kind in (CONF_CHANGE_ADD_NODE, CONF_CHANGE_ADD_LEARNER_NODE) and not self.is_promotion
 
     @property

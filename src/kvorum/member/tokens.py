@@ -57,12 +57,10 @@ class Tokens:
             self.provider = self._jwt = JwtTokens(self._read_keys(), parse_ttl(options), time.time)
 
     def start(self) -> None:
-        """Start watching the key files."""
         if self._jwt is not None:
             self._task = asyncio.get_running_loop().create_task(self._reload_changed_keys(self._jwt))
 
     def stop(self) -> None:
-        """Stop watching the key files."""
         if self._task is not None:
             self._task.cancel()
 

@@ -491,7 +491,6 @@ class ProtocolDetector(asyncio.Protocol):
         return self.since - self.queued_seconds
 
     def is_used(self) -> bool:
-        """Return whether the client has sent a request."""
         return False
 
     def idle_bytes(self) -> int:
@@ -500,7 +499,6 @@ class ProtocolDetector(asyncio.Protocol):
         return TLS_BYTES if is_tls else SILENT_BYTES
 
     def evict(self) -> None:
-        """Close the connection to make room."""
         self._listener.protocol_chosen(self)
         self.abort()
 

@@ -166,7 +166,6 @@ def _conf_state_of(message: raft_pb2.ConfState) -> ConfState:
 
 
 def encode_snapshot_metadata(metadata: SnapshotMetadata) -> bytes:
-    """Encode a snapshot's index, term and configuration."""
     conf_state = encode_conf_state(metadata.conf_state)
     return b"\x0a%b%b\x10%b\x18%b" % (
         varint(len(conf_state)),

@@ -38,7 +38,6 @@ class Inflights:
 
     @property
     def count(self) -> int:
-        """The number of messages in flight."""
         return len(self._window)
 
     @property

@@ -386,7 +386,6 @@ class RawNode:
     # --- output -------------------------------------------------------------------------------------------
 
     def has_ready(self) -> bool:
-        """Return whether ``ready`` would return any work."""
         raft = self._raft
         return (
             bool(raft.messages)

@@ -143,7 +143,6 @@ class Proposals:
 
     @property
     def pending(self) -> int:
-        """The number of waiting calls."""
         return len(self._pending)
 
     def propose(

@@ -116,7 +116,6 @@ class StreamPeers:
         return self.transport.connections
 
     def attach(self, driver: Driver) -> None:
-        """Connect the node to the transport."""
         config, peers = self._config, self.transport.connections
         self.transport.attach(driver)
         self.leader_transfer = self.transport.leader_transfer
@@ -178,7 +177,6 @@ class MessagePeers:
         return self
 
     def attach(self, driver: Driver) -> None:
-        """Connect the node to the network."""
         config = self._config
         self.peering.driver = driver
         self.leader_transfer = LeaderTransfer(

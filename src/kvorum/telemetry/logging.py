@@ -229,7 +229,6 @@ class Logger:
             self._write(DEBUG, message, mapping, fields)
 
     def info(self, message: str, mapping: Fields | None = None, /, **fields: object) -> None:
-        """Log what the server did."""
         if self._sink.level <= INFO:
             self._write(INFO, message, mapping, fields)
 

@@ -63,7 +63,6 @@ class PeerMetrics:
         return self.followers[name].json()
 
     def bind(self, metrics: Metrics) -> None:
-        """Register the source of each metric."""
         metrics.bind(_PREFIX + "active_peers", lambda: self._pairs(self.active))
         metrics.bind(_PREFIX + "disconnected_peers_total", lambda: self._pairs(self.disconnected))
         for name, values in (

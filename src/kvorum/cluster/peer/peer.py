@@ -167,7 +167,6 @@ class Peer:
             self._dropped(message, name)
 
     def flush(self) -> None:
-        """Write the queued messages."""
         self.msgapp_writer.flush()
         self.message_writer.flush()
 

@@ -63,7 +63,6 @@ class StreamReader:
         self._task: Final = link.tasks.spawn(self._run())
 
     def stop(self) -> None:
-        """Close the connection and stop reconnecting."""
         self._task.cancel()
 
     async def _run(self) -> None:

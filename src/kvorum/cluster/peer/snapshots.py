@@ -47,7 +47,6 @@ class SnapshotSender:
             self._task = self._link.tasks.spawn(self._send(message))
 
     def stop(self) -> None:
-        """Cancel the snapshot that is being sent."""
         if self._task is not None:
             self._task.cancel()
             self._task = None  # its traceback refers to the snapshot's v2 tree

@@ -229,7 +229,6 @@ class StreamWriter:
             self._write(stream, special or self._encoder.heartbeat)
 
     def lost(self, stream: OutgoingStream, reason: BaseException | str) -> None:
-        """Handle the loss of a connection."""
         if stream is self._stream:
             self._end("write", reason)
 

@@ -156,7 +156,6 @@ class Scrubber:
             self._tasks.spawn(self._follow_schedule())
 
     async def stop(self) -> None:
-        """End a running scrub and its process."""
         self._digests.is_stopped, self._is_on = True, False
         await self._tasks.stop()
 

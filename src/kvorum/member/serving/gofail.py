@@ -22,8 +22,6 @@ _DISABLED: Final = "failpoint: failpoint is disabled"
 
 @final
 class _Handler(BaseHTTPRequestHandler):
-    """Answers the requests of one connection."""
-
     protocol_version = "HTTP/1.1"
 
     def log_message(self, *_arguments: Any, **_more: Any) -> None:

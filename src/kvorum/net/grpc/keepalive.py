@@ -57,7 +57,6 @@ class Keepalive:
         return self._close_at
 
     def is_closing(self) -> bool:
-        """Return whether the last bytes are written."""
         return self._close_at < inf
 
     def must_cut(self, now: float) -> bool:

@@ -543,7 +543,6 @@ class GrpcProtocol(CallConnection):
         return max(self.silent_since(), self._last_write)
 
     def is_used(self) -> bool:
-        """Return whether the client has sent a request."""
         return self._engine.last_id > 0
 
     def idle_bytes(self) -> int:
@@ -560,7 +559,6 @@ class GrpcProtocol(CallConnection):
         return ""
 
     def evict(self) -> None:
-        """Close the connection to make room."""
         is_quiet = self.held > 0 or self.quiet_since() < NO_DEADLINE
         reason = "no room for a quiet connection" if is_quiet else "too many connections of this client"
         self._engine.terminate(frames.NO_ERROR, reason)

@@ -126,7 +126,6 @@ class ClientConnection(asyncio.Protocol):
     # --- what the transport calls -----------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Store the transport and limit its buffer."""
         self._transport = stream = cast("asyncio.Transport", transport)
         stream.set_write_buffer_limits(high=PEER_SNAPSHOT_PIECE_BYTES)
         self._reading = PacedReading(stream, lanes().consensus, self._parse_piece)
@@ -247,7 +246,6 @@ class ClientConnection(asyncio.Protocol):
 
     @property
     def unsent(self) -> int:
-        """Bytes in the write buffer."""
         return 0 if self._transport is None else self._transport.get_write_buffer_size()
 
     @property

@@ -248,7 +248,6 @@ class HttpConnection(asyncio.Protocol):
         return self._active_at if self._current.request is None else inf
 
     def is_used(self) -> bool:
-        """Return whether the client has sent a request."""
         return self._is_used
 
     def idle_bytes(self) -> int:

@@ -119,7 +119,6 @@ class HttpServer:
 
     @property
     def sockets(self) -> int:
-        """The number of open connections."""
         return len(self.connections)
 
     def protocol(self) -> HttpConnection:

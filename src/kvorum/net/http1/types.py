@@ -276,7 +276,6 @@ class HttpRequest(CallRecord):
         return self._exchange.attached(make)
 
     def abort(self) -> None:
-        """Drop the client's connection."""
         self._exchange.abort()
 
     async def read(self, max_bytes: int = limits.HTTP1_PIECE_BYTES) -> bytes:

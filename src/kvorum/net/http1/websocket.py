@@ -43,7 +43,6 @@ _HEAD: Final = (
 
 
 def wants_websocket(request: HttpRequest) -> bool:
-    """Return whether the request asks for a WebSocket."""
     return _has_token(request, b"connection", b"upgrade") and _has_token(request, b"upgrade", b"websocket")
 
 
@@ -247,7 +246,6 @@ class WebSocket(asyncio.Protocol):
         return self._quiet_since
 
     def is_used(self) -> bool:
-        """Return whether the client has sent a request."""
         return self._is_used
 
     def idle_bytes(self) -> int:
@@ -259,7 +257,6 @@ class WebSocket(asyncio.Protocol):
         return "websocket"
 
     def evict(self) -> None:
-        """Close the connection to make room."""
         self._quiet_since = inf
         self.abort()
 

@@ -656,7 +656,6 @@ class ClientEngine:
         self._open_waiting()
 
     def check_invariants(self) -> None:
-        """Assert the invariants of the class, for tests."""
         assert not (self.waiting and self._has_room())
         assert all(call.id == stream_id and not call.closed for stream_id, call in self.calls.items())
         assert all(call.unsent for call in self.sendable if not call.closed)

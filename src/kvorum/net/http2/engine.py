@@ -475,7 +475,6 @@ class Engine(ConnectionControl):
         stream.data(b"", 0, 0, True)
 
     def check_invariants(self) -> None:
-        """Assert the invariants of the classes, for tests."""
         self.check_sending()
         self.decoder.check_invariants()
         assert len(self.streams) <= self.max_streams

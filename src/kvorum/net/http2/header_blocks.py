@@ -205,7 +205,6 @@ class HeaderDecoder:
         return fields if left >= 0 else None
 
     def check_invariants(self) -> None:
-        """Assert the invariants of the class, for tests."""
         assert self.size == sum(field.size for field in self.table[_FIRST_DYNAMIC:])
         assert self.size <= self.capacity <= limits.HEADER_TABLE_SIZE
         assert self.literal_bytes == sum(

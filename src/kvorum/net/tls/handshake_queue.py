@@ -380,7 +380,6 @@ class PendingHandshake(asyncio.Protocol):
     # --- what the transport calls -----------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Wait for the ClientHello."""
         self._transport = cast("asyncio.Transport", transport)
         self._address = format_remote_address(transport.get_extra_info("peername"))
         self.since = asyncio.get_running_loop().time()
@@ -511,7 +510,6 @@ class PendingHandshake(asyncio.Protocol):
         return self._queue.quiet_since(self)
 
     def is_used(self) -> bool:
-        """Return whether the client has sent a request."""
         return False
 
     def idle_bytes(self) -> int:
@@ -519,7 +517,6 @@ class PendingHandshake(asyncio.Protocol):
         return SILENT_BYTES + len(self._buffer)  # the queue bounds the handshakes that have begun
 
     def evict(self) -> None:
-        """Close the connection to make room."""
         self.drop()
 
     def endpoints(self) -> str:

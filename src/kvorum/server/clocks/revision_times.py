@@ -79,7 +79,6 @@ class RevisionTimes:
             column.append(value)
 
     def copy(self, start: int = 0, stop: int | None = None) -> RevisionTimes:
-        """Return a table with some of the rows."""
         copied = RevisionTimes(self._most_rows)
         for target, column in zip(copied._columns, self._columns, strict=True):
             target.extend(column[start:stop])

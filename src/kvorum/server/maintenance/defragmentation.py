@@ -48,7 +48,6 @@ _PAUSE_SECONDS: Final = 0.001
 
 
 def database_sizes(backend: Backend) -> dict[str, object]:
-    """Return the sizes of a database as fields of a log line."""
     size, in_use = backend.size, backend.size_in_use
     return {
         "current-db-size-bytes": size,

@@ -58,8 +58,6 @@ class PeerHash:
 @final
 @dataclass(frozen=True, slots=True)
 class NoHash:
-    """A member that has not answered with a hash, and the reason."""
-
     member: MemberInfo
     reason: str
     """COMPACTED, FUTURE_REVISION, OTHER_CLUSTER, or another text."""

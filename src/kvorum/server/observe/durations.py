@@ -81,7 +81,6 @@ class ApplyTimes:
         self._began = time.perf_counter() - seconds
 
     def end(self) -> None:
-        """Observe the entries of the group."""
         if self.applied:
             average = (time.perf_counter() - self._began) / self.applied
             version, operation = "v2" if self.number == request_numbers.V2 else "v3", type_of(self.number)

@@ -112,7 +112,6 @@ class TreeAgreement:
         self._recovery.note_replaced = self._note_replaced
 
     def stop(self) -> None:
-        """End a running comparison."""
         self._is_running = False
         if self._task is not None:
             self._task.cancel()

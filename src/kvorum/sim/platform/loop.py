@@ -65,7 +65,6 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         super().close()
 
     def time(self) -> float:
-        """Return the simulated seconds since the start."""
         return self.now
 
     def _make_task(

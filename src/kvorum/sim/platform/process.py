@@ -96,7 +96,6 @@ class Process(asyncio.BaseEventLoop):
     def call_soon[*Ts](
         self, callback: Callable[[*Ts], object], *args: *Ts, context: contextvars.Context | None = None
     ) -> asyncio.Handle:
-        """Call ``callback`` in the next turn of the loop."""
         handle = asyncio.Handle(callback, args, self, context)
         if self.alive:
             self._loop.call_soon(self._do, handle)

@@ -309,7 +309,6 @@ class ConnectionEnd(asyncio.Transport):
         return self._size
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
-        """Replace the protocol that receives the data."""
         assert isinstance(protocol, asyncio.Protocol), "only byte streams are supported"
         self._protocol = protocol
 

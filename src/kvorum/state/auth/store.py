@@ -155,11 +155,9 @@ class AuthStore:
     # --- looking ------------------------------------------------------------------------------------------
 
     def user(self, name: str) -> User | None:
-        """Return a user by name, None if it does not exist."""
         return _record(self._users, name, User)
 
     def role(self, name: str) -> Role | None:
-        """Return a role by name, None if it does not exist."""
         return _record(self._roles, name, Role)
 
     def role_bytes(self, name: str) -> int:

@@ -171,7 +171,6 @@ class WatchStream:
         return watch_id
 
     def _may_add(self, key: bytes, end: bytes) -> bool:
-        """Return whether the limits allow another watch."""
         pool, size = self._hub.memory.watchers, _memory_of(key, end)
         assured = limits.WATCH_RESERVE_FACTOR * pool.limit if self._client is RESERVE else _ASSURED_BYTES
         is_assured = not self.watchers or pool.owners.get(self._client, 0) + size <= assured

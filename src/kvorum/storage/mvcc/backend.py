@@ -126,7 +126,6 @@ class Table:
             raise self._backend.fail("write", error) from error
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the value of a key, or None if the key is missing."""
         self.flush()
         return self._records.get(self._backend.txn, key)
 

@@ -133,7 +133,6 @@ class Scan:
 
     @property
     def done(self) -> bool:
-        """Whether the whole range has been read."""
         return self._at_end and not self._unread and not self._unvisited
 
     @property

@@ -193,6 +193,5 @@ class TopItems:
                 self._last = bisect_right(found, found[0][0], key=_FIELD) - 1
 
     def result(self) -> list[bytes]:
-        """Return the key-values in order."""
         equals = [[kv for _, _, kv in group] for _, group in groupby(self._found, _FIELD)]
         return [*chain.from_iterable(reversed(equals) if self._descending else equals)]

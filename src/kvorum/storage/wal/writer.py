@@ -121,7 +121,6 @@ class WalWriter:
 
     @property
     def busy(self) -> bool:
-        """Whether a batch is being flushed."""
         return self._done is not None
 
     def close(self) -> None:

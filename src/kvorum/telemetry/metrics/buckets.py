@@ -39,5 +39,4 @@ class Histogram:
 
     @property
     def count(self) -> int:
-        """Number of observed values."""
         return sum(self.counts)

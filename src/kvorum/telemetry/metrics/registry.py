@@ -114,7 +114,6 @@ def _bound_texts(*bounds: float) -> tuple[str, ...]:
 
 
 def escape(value: str) -> str:
-    """Escape a label value for the text format."""
     if "\\" in value or '"' in value or "\n" in value:
         return value.replace("\\", "\\\\").replace("\n", "\\n").replace('"', '\\"')
     return value

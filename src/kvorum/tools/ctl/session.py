@@ -123,7 +123,6 @@ class Session:
     def call[R: Message](
         self, method: str, request: Message, response: type[R], endpoint: str | None = None
     ) -> R:
-        """Make a unary call; see `Client.call`."""
         _ = self.printer  # report an unknown format before making the call
         return self.client.call(method, request, response, endpoint)
 
@@ -151,6 +150,5 @@ class Session:
         return self._client
 
     def close(self) -> None:
-        """Close the connections, if there are any."""
         if self._client is not None:
             self._client.close()

@@ -151,7 +151,6 @@ def _damaged(path: Path, error: Exception) -> BackupError:
 
 
 def warn(text: str) -> None:
-    """Print a warning about a backup or its restore."""
     print(f"warning: {text}", file=sys.stderr)
 
 

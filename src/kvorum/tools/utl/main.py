@@ -460,7 +460,6 @@ def _restore_options() -> list[Flag]:
 
 
 def _restore(words: Words, params: Params) -> None:
-    """Restore a backup and print the result."""
     _path(words, "snapshot restore requires exactly one argument", EXIT_BAD_ARGUMENTS)
     target = _restored_dir(params)
     _restoration(Path(words[0]), target, params).check()  # before a pipe is read
@@ -577,7 +576,6 @@ def _version(words: Words, params: Params) -> None:
 
 
 def _completion(words: Words, params: Params) -> None:
-    """Print a script for a shell."""
     print(script(words, program_name(NAMES)))
 
 

@@ -46,8 +46,6 @@ class Finding:
 
 @dataclass(frozen=True)
 class VerifyResult:
-    """What was read, and the problems found."""
-
     records: int
     keys: int
     revision: int

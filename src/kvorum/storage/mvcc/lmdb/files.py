@@ -192,7 +192,6 @@ class CommittedReader(CommittedTables):
         return sum(s["psize"] * (s["branch_pages"] + s["leaf_pages"] + s["overflow_pages"]) for s in stats)
 
     def count_records(self) -> int:
-        """Return how many records all tables have."""
         return sum(self._txn.stat(table.db)["entries"] for table in self._tables.values())
 
     def verify(self, progress: Callable[[int], None] | None = None) -> int:

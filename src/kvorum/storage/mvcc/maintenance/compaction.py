@@ -73,7 +73,6 @@ _BUCKET_SHIFT: Final = 12
 
 
 def _records(packed: bytes) -> list[bytes]:
-    """Split concatenated packed revisions."""
     return [packed[at : at + REVISION_BYTES] for at in range(0, len(packed), REVISION_BYTES)]
 
 

@@ -49,8 +49,6 @@ _IGNORED_META: Final = (CONSISTENT_INDEX, TERM)
 
 
 class HashKvResult(NamedTuple):
-    """A hash of all keys up to a revision."""
-
     hash: int
     compact_revision: int
     revision: int

@@ -18,10 +18,8 @@ def run_version(session: Session, words: Words, params: Params) -> None:
 
 
 def run_options(session: Session, words: Words, params: Params) -> None:
-    """Print the flags that all commands have."""
     print(f"The following options can be passed to any command:\n\n{flags_help(global_options())}", end="")
 
 
 def run_completion(session: Session, words: Words, params: Params) -> None:
-    """Print a script for a shell."""
     print(script([os.fsdecode(word) for word in words], program_name(NAMES)))

@@ -268,7 +268,6 @@ def run_del(session: Session, words: Words, params: Params) -> None:
 
 
 def run_compaction(session: Session, words: Words, params: Params) -> None:
-    """Compact the history up to a revision."""
     if len(words) != 1:
         raise CtlError(EXIT_BAD_ARGUMENTS, "compaction command needs 1 argument")
     try:

@@ -66,7 +66,6 @@ def run_revoke(session: Session, words: Words, params: Params) -> None:
 
 
 def run_time_to_live(session: Session, words: Words, params: Params) -> None:
-    """Print the remaining TTL of a lease."""
     if len(words) != 1:
         raise CtlError(EXIT_BAD_ARGUMENTS, "lease timetolive command needs lease ID as argument")
     request = pb.LeaseTimeToLiveRequest(ID=_lease(words[0]), keys=params["keys"])

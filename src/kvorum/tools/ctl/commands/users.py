@@ -168,7 +168,6 @@ def run_role_list(session: Session, words: Words, params: Params) -> None:
 
 
 def run_role_grant_permission(session: Session, words: Words, params: Params) -> None:
-    """Permit a role to read or write keys."""
     if len(words) < 3:
         raise CtlError(
             EXIT_BAD_ARGUMENTS,
@@ -349,7 +348,6 @@ def run_auth_disable(session: Session, words: Words, params: Params) -> None:
 
 
 def run_auth_status(session: Session, words: Words, params: Params) -> None:
-    """Print whether permissions are checked."""
     found = session.call("Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse)
     enabled = "true" if found.enabled else "false"
     session.show(found, [f"Authentication Status: {enabled}", f"AuthRevision: {found.authRevision}"])

@@ -100,7 +100,6 @@ class Authority:
 
 
 def new_authority(name: str) -> Authority:
-    """Return a root CA with a new key."""
     key = ec.generate_private_key(ec.SECP256R1())
     extensions: _Extensions = [(x509.BasicConstraints(True, 0), True), (_usage(is_ca=True), True)]
     return Authority(_sign(_draft(_subject(name), key.public_key(), _CA_LIFETIME, extensions, key), key), key)

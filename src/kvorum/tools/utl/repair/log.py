@@ -140,7 +140,6 @@ class SalvagedLog:
         return max(lowest, indexes[at]) if at < len(indexes) else last
 
     def get(self, index: int) -> Entry | None:
-        """Return an entry, or None if it is not intact."""
         return next(self.entries(index, index), None)
 
     def entries(self, first: int = 0, last: int | None = None) -> Iterator[Entry]:
