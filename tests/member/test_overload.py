@@ -1,4 +1,4 @@
-"""Vital requests pass none of the queues in which the others wait (``net/priority_calls.py``).
+"""Priority requests pass none of the queues in which the others wait (``net/priority_calls.py``).
 
 The tests stop those queues altogether, so they depend on no clock. ``tests/system/overload`` uses real loads.
 """
@@ -80,7 +80,7 @@ def start_puts(client, count):
     return [put.future(pb.PutRequest(key=b"k", value=b"v").SerializeToString()) for _ in range(count)]
 
 
-def test_vital_calls_overtake_the_others_even_on_the_same_connection(inside):
+def test_priority_calls_overtake_the_others_even_on_the_same_connection(inside):
     with Client(inside.endpoint) as client:
         with stopped_lanes(inside):
             puts = start_puts(client, 100)
@@ -128,7 +128,7 @@ def test_probes_and_json_renewals_overtake_other_http_requests(inside):
         assert "header" in json.loads(read.result())
 
 
-def test_a_renewal_stays_vital_if_its_body_arrives_later(inside):
+def test_a_renewal_keeps_its_priority_if_its_body_arrives_later(inside):
     host, port = inside.endpoint.split(":")
     with stopped_lanes(inside), closing(socket.create_connection((host, int(port)), 60)) as link:
         link.sendall(b"POST /v3/lease/keepalive HTTP/1.0\r\nContent-Length: 9\r\n\r\n")

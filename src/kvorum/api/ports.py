@@ -61,7 +61,7 @@ class Ports:
             log, gate=gate, buffered=Pool(METRICS_BUFFERED_BYTES), unsent=memory.responses
         )
         """No client services on the metrics port: scrapers must not be able to read keys."""
-        self.peer_http: Final = timed_server(log, gate=refuse_browsers, vital=ALL_HTTP)
+        self.peer_http: Final = timed_server(log, gate=refuse_browsers, priority_prefixes=ALL_HTTP)
         """For other members. Its buffers are outside the budget, so that clients cannot take their room."""
         options = GrpcOptions(
             max_message_bytes=config.max_request_bytes + limits.GRPC_OVERHEAD_BYTES,

@@ -29,7 +29,7 @@ from kvorum.server.integrity import Integrity
 from kvorum.server.key_observers import KeyObservers
 from kvorum.server.leases.backlog import LeaseBacklog
 from kvorum.server.leases.keeper import LeaseClock, Leases
-from kvorum.server.logins import VitalLogins
+from kvorum.server.logins import PriorityLogins
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.node import Node
 from kvorum.server.observe.durations import NodeTimes
@@ -175,7 +175,7 @@ class NodeBuilder:
             reader=self.reader,
             header=self.header,
             leases=self.leases,
-            logins=VitalLogins(self.auth, self.proposer, self.reader),
+            logins=PriorityLogins(self.auth, self.proposer, self.reader),
             watch_hub=self.watch_hub,
             key_observers=self.key_observers,
             reconfigure=self._reconfigure(stop_after_removal),
@@ -297,7 +297,7 @@ class NodeBuilder:
 
     def _when_up_to_date(self, read: Read) -> None:
         """Pass on a read of ``auth``, which is created before the reader."""
-        self.reader.linearizable.wait_vital(read)
+        self.reader.linearizable.wait_with_priority(read)
 
     def _reader(self) -> Reader:
         reads = LinearizableReads(

@@ -26,7 +26,7 @@ from kvorum.member.tokens import Tokens
 from kvorum.net.sockets import ListenError
 from kvorum.net.tls.files import read_certificates, unusable_certificates
 from kvorum.net.tls.info import TlsError, TlsInfo
-from kvorum.net.tls.insecure_settings import refuse_open_doors, refuse_unused_certificate
+from kvorum.net.tls.insecure_settings import refuse_insecure_settings, refuse_unused_certificate
 from kvorum.net.tls.revocation import RevocationList
 from kvorum.state.auth.tokens import TokenOptionsError
 from kvorum.storage import layout
@@ -207,7 +207,7 @@ def _check_certificates(config: Config, log: Logger) -> None:
 
 
 def _check_self_signed(kind: str, info: TlsInfo, urls: Sequence[Url]) -> None:
-    refuse_open_doors(kind, info, urls)
+    refuse_insecure_settings(kind, info, urls)
     if any(url.secure for url in urls) and info.trusted_ca_file:
         read_certificates(info.trusted_ca_file)
         if info.crl_file:

@@ -18,7 +18,7 @@ from kvorum.net.tls.dial import ClientTls
 from kvorum.net.tls.files import readable_by_others, unusable_certificates
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsError, TlsInfo
-from kvorum.net.tls.insecure_settings import refuse_open_doors, refuse_unused_certificate
+from kvorum.net.tls.insecure_settings import refuse_insecure_settings, refuse_unused_certificate
 from kvorum.net.tls.names import check_cipher_suites
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
@@ -62,8 +62,8 @@ class Security:
         self.client_info: Final = self._with_certificate("client", config.client_tls, config.client_ports)
         self._serve_clients(self.client_info)
         try:
-            refuse_open_doors("peer", peer_info, config.listen_peer_urls)
-            refuse_open_doors("client", self.client_info, config.client_ports)
+            refuse_insecure_settings("peer", peer_info, config.listen_peer_urls)
+            refuse_insecure_settings("client", self.client_info, config.client_ports)
             refuse_unused_certificate(self.client_info, config.client_ports, config.listen_metrics_urls)
         except TlsError as error:
             raise SecurityError("refusing to start without protection", error) from None

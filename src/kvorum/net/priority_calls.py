@@ -6,7 +6,7 @@ They cost almost nothing, so they need not wait behind other requests. They run 
 
 from typing import Final
 
-VITAL_METHODS: Final = frozenset(
+PRIORITY_METHODS: Final = frozenset(
     {
         "/etcdserverpb.Auth/Authenticate",
         "/etcdserverpb.Lease/LeaseKeepAlive",
@@ -24,7 +24,7 @@ VITAL_METHODS: Final = frozenset(
 HEALTH_READ: Final = b"\n\x06health"
 """The request of the range that ``etcdctl endpoint health`` reads, which is a common liveness probe."""
 
-VITAL_HTTP: Final = (
+PRIORITY_HTTP: Final = (
     *(b"GET /" + path for path in (b"livez", b"readyz", b"health", b"metrics", b"version")),
     *(
         b"POST /%b/%b" % (version, path)
@@ -32,7 +32,7 @@ VITAL_HTTP: Final = (
         for path in (b"lease/keepalive", b"maintenance/status", b"cluster/member/list")
     ),
 )
-"""How vital HTTP requests begin. The lane must be chosen before a request is parsed."""
+"""How priority HTTP requests begin. The lane must be chosen before a request is parsed."""
 LOGIN_HTTP: Final = (b"POST /v3/auth/authenticate", b"POST /v3beta/auth/authenticate")
 ALL_HTTP: Final = (b"",)
 """Matches all requests, for the port of other members."""

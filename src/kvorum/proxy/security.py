@@ -13,7 +13,7 @@ from kvorum.net.tls.dial import ClientTls
 from kvorum.net.tls.expiry.monitor import CLIENT_PORT, ExpiryMonitor
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsInfo
-from kvorum.net.tls.insecure_settings import refuse_open_doors
+from kvorum.net.tls.insecure_settings import refuse_insecure_settings
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics
 from kvorum.telemetry.problems import Problems
@@ -41,7 +41,7 @@ def serving_tls(config: Config, directory: Path, log: Logger) -> ServerTls | Non
         OSError: The self-signed certificate cannot be created.
     """
     info = config.client_tls
-    refuse_open_doors("client", info, config.listen_client_urls)
+    refuse_insecure_settings("client", info, config.listen_client_urls)
     if not any(url.secure for url in config.listen_client_urls):
         return None
     if config.auto_tls and info.empty:

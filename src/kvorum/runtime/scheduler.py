@@ -45,7 +45,7 @@ class Share(NamedTuple):
 TURN_SECONDS: Final = 0.012
 SHARES: Final = {
     "consensus": Share(0.008, 0.010),
-    "vital": Share(0.004, 0.006),
+    "priority": Share(0.004, 0.006),
     "read_ahead": Share(0.004, 0.006),
     "logins": Share(0.002, 0.004),
     "requests": Share(0.004, 0.006),
@@ -170,12 +170,12 @@ class Scheduler:
         self._in_order: Final = list(self._lanes.values())
         self.consensus: Final = self._lanes["consensus"]
         """Input on outgoing connections such as Raft's streams, committed entries, and confirmed reads."""
-        self.vital: Final = self._lanes["vital"]
+        self.priority: Final = self._lanes["priority"]
         """Renewals, probes, diagnosis and the requests of other members (``net/priority_calls.py``)."""
         self.read_ahead: Final = self._lanes["read_ahead"]
-        """The search for vital calls in input that has waited long."""
+        """The search for priority calls in input that has waited long."""
         self.logins: Final = self._lanes["logins"]
-        """A vital call may need a login first, but a flood of logins must not delay the others."""
+        """A priority call may need a login first, but a flood of logins must not delay the others."""
         self.requests: Final = self._lanes["requests"]
         """The first step of a request, and calls that continue or end."""
         self.events: Final = self._lanes["events"]

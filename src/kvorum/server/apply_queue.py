@@ -211,10 +211,10 @@ class ApplyQueue:
             self._is_deferred = False
             self._apply_waiting()
             self._reads.run(self._position.applied_index)
-            self._serve_vital()
+            self._serve_priority_reads()
             self._loop.schedule_round()
 
-    def _serve_vital(self) -> None:
+    def _serve_priority_reads(self) -> None:
         """Answer the calls that need not wait for the entries that are left."""
         self._logins.look_ahead()
         self._reads.run_health_checks(self._raft.commit)
@@ -291,5 +291,5 @@ class ApplyQueue:
         freezer.step(STEP_KEYS, self._store.open_changes)
         if self._store.commit_part(entry.index - 1, last_term):
             self._lanes.long.spend()
-        self._serve_vital()
+        self._serve_priority_reads()
         self._schedule_step(entry, request, last_term)

@@ -57,7 +57,7 @@ _EVERYONE: Final = ""
 
 
 @final
-class VitalLogins:
+class PriorityLogins:
     """Finds the changes of users and the logins among the committed entries, reading each at most once."""
 
     def __init__(self, auth: Auth, proposer: Proposer, reader: Reader) -> None:
@@ -97,7 +97,7 @@ class VitalLogins:
             raise ERR_REQUEST_TOO_MANY_REQUESTS
         entry = InternalAuthenticateRequest(name=name, simple_token=auth.new_token_prefix())
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        self._proposer.propose_vital(
+        self._proposer.propose_with_priority(
             numbers.AUTHENTICATE, entry.SerializeToString(), partial(settle, applied)
         )
         result = await applied

@@ -16,7 +16,7 @@ from kvorum.server.damage import Damage
 from kvorum.server.header import Header
 from kvorum.server.key_observers import KeyObservers
 from kvorum.server.leases.keeper import Leases
-from kvorum.server.logins import VitalLogins
+from kvorum.server.logins import PriorityLogins
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.observe.durations import NodeTimes
 from kvorum.server.options import NodeOptions
@@ -51,7 +51,7 @@ class Node:
     reader: Reader
     header: Header
     leases: Leases
-    logins: VitalLogins
+    logins: PriorityLogins
     watch_hub: WatchHub
     key_observers: KeyObservers
     reconfigure: Reconfigure

@@ -60,7 +60,7 @@ class Proposer:
         if not self.position.integrity.may_acknowledge:
             raise self.position.integrity.refusal()
 
-    def propose_vital(self, number: int, body: bytes, done: Done) -> None:
+    def propose_with_priority(self, number: int, body: bytes, done: Done) -> None:
         """Propose a small request ahead of the queue, however full it is. The caller limits them."""
         data = [self.proposals.register(number, body, done)]
         try:

@@ -270,7 +270,7 @@ class SimulatedMember:
         return Integrity()
 
     def _peer_server(self) -> HttpServer:
-        return timed_server(silent_log(), vital=ALL_HTTP)
+        return timed_server(silent_log(), priority_prefixes=ALL_HTTP)
 
     def _observed(self, driver: Driver) -> ObservedNode:
         cluster = self._cluster

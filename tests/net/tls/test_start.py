@@ -174,7 +174,7 @@ def test_errors_of_flags_newer_than_etcd_3_5(
 
 
 TRUSTED = [*SERVED, "--trusted-ca-file=authority.pem"]
-OPEN_DOORS = [
+INSECURE_SETTINGS = [
     ([*SERVED, "--client-cert-auth"], "needs --trusted-ca-file"),
     (["--client-crl-file=crl"], "--client-crl-file needs --trusted-ca-file"),
     (["--client-cert-allowed-hostname=a"], "needs --trusted-ca-file"),
@@ -199,7 +199,7 @@ OPEN_DOORS = [
 ]
 
 
-@pytest.mark.parametrize(("flags", "error"), OPEN_DOORS)
+@pytest.mark.parametrize(("flags", "error"), INSECURE_SETTINGS)
 def test_a_demand_for_certificates_takes_effect_or_is_refused(flags, error, directory, tmp_path, monkeypatch):
     monkeypatch.chdir(directory)
     served = [] if "--auto-tls" in flags else SERVED

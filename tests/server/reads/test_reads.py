@@ -13,9 +13,9 @@ from kvorum.proto.v3election_pb2 import LeaderRequest
 from kvorum.runtime.memory import MemoryBudget
 from kvorum.runtime.scheduler import SHARES
 from kvorum.server.reads.linearizable import (
+    PRIORITY_READS,
     READ_INDEX_RETRY_SECONDS,
     READS_PER_ROUND,
-    VITAL_READS,
     HealthCheck,
     LinearizableReads,
 )
@@ -69,7 +69,7 @@ def test_reads_of_one_turn_share_a_request_and_run_in_order_once_applied() -> No
 
 def test_health_checks_wait_only_until_this_member_has_the_entries() -> None:
     c = Conversation()
-    c.reads.wait_vital(HealthCheck(lambda error: c.answers.append(("healthy", error))))
+    c.reads.wait_with_priority(HealthCheck(lambda error: c.answers.append(("healthy", error))))
     c.ask("a")
     c.reads.confirmed(c.request(0.0), 5)
     c.reads.run_health_checks(4)
@@ -82,7 +82,7 @@ def test_health_checks_wait_only_until_this_member_has_the_entries() -> None:
 
 def test_answered_health_checks_take_no_room_from_other_reads() -> None:
     c = Conversation()
-    c.reads.wait_vital(HealthCheck(lambda error: c.answers.append(("healthy", error))))
+    c.reads.wait_with_priority(HealthCheck(lambda error: c.answers.append(("healthy", error))))
     c.reads.confirmed(c.request(0.0), 5)
     c.reads.run_health_checks(5)
     assert c.answers == [("healthy", None)]
@@ -99,42 +99,42 @@ def test_waiting_reads_are_searched_for_health_checks_once() -> None:
     c.reads.run_health_checks(5)
     assert count_lines(c.reads.run_health_checks, 5) < 20
     c.reads.run(5)  # answers a part of the searched reads
-    c.reads.wait_vital(HealthCheck(lambda error: c.answers.append(("healthy", error))))
+    c.reads.wait_with_priority(HealthCheck(lambda error: c.answers.append(("healthy", error))))
     c.reads.confirmed(c.request(0.0), 6)
     c.reads.run_health_checks(6)
     assert c.answers == [("a", None)] * READS_PER_ROUND + [("healthy", None)]
 
 
-def test_vital_reads_overtake_confirmed_reads_but_wait_for_their_own_index() -> None:
+def test_priority_reads_overtake_confirmed_reads_but_wait_for_their_own_index() -> None:
     c = Conversation()
     for _ in range(3 * READS_PER_ROUND):
         c.ask("a")
     c.reads.confirmed(c.request(0.0), 5)
-    c.reads.wait_vital(lambda error: c.answers.append(("vital", error)))
+    c.reads.wait_with_priority(lambda error: c.answers.append(("priority", error)))
     c.reads.confirmed(c.request(0.0), 6)
     c.reads.run_health_checks(6)
     c.reads.run(5)
     assert c.answers == [("a", None)] * READS_PER_ROUND
     c.reads.run(6)
-    assert c.answers[READS_PER_ROUND] == ("vital", None)
+    assert c.answers[READS_PER_ROUND] == ("priority", None)
 
 
 @pytest.mark.parametrize("end", ["confirmed", "leader changed", "stopped"])
-def test_a_bounded_number_of_vital_reads_is_admitted_to_a_full_pool(end: str) -> None:
+def test_a_bounded_number_of_priority_reads_is_admitted_to_a_full_pool(end: str) -> None:
     c = Conversation()
     c.reads.pool.limit, c.reads.pool.loan = 0, lambda: 0
-    for _ in range(VITAL_READS + 1):
-        c.reads.wait_vital(lambda error: c.answers.append(("vital", error)))
-    assert c.answers == [("vital", errors.ERR_REQUEST_TOO_MANY_REQUESTS())]
+    for _ in range(PRIORITY_READS + 1):
+        c.reads.wait_with_priority(lambda error: c.answers.append(("priority", error)))
+    assert c.answers == [("priority", errors.ERR_REQUEST_TOO_MANY_REQUESTS())]
     context = c.request(0.0)
     if end == "leader changed":
         c.reads.leader_changed()
     c.reads.confirmed(context, 5)
     if end == "stopped":
         c.reads.fail_all(errors.ERR_STOPPED())
-    for _ in range(VITAL_READS // READS_PER_ROUND):
+    for _ in range(PRIORITY_READS // READS_PER_ROUND):
         c.reads.run(5)
-    assert (len(c.answers), c.reads.pool.used) == (VITAL_READS + 1, 0)
+    assert (len(c.answers), c.reads.pool.used) == (PRIORITY_READS + 1, 0)
 
 
 def test_a_read_that_arrives_after_the_request_waits_for_the_next_one() -> None:

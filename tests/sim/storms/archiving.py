@@ -84,7 +84,9 @@ class SimulatedArchive:
             source=running.peers.peering.source,
             clock=clock,
             confirmed=lambda: confirmed[0],
-            surroundings=Surroundings(self.store.beside_loop, lambda size: self._dice.randbytes(size).hex()),
+            surroundings=Surroundings(
+                self.store.run_in_thread, lambda size: self._dice.randbytes(size).hex()
+            ),
         )
 
         async def run() -> None:

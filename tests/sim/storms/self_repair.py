@@ -95,7 +95,7 @@ class SimulatedRepair:
             files=member.volume.files,
             find_members=partial(find_members, log=silent_log()),
             new_id=lambda: 1 + member.machine.dice.getrandbits(63),
-            beside_loop=partial(process.run_in_executor, None),
+            run_in_thread=partial(process.run_in_executor, None),
             archive_obstacle=self._archive_obstacle,
             fail=member.fail,
             stop_serving=lambda: None,  # simulated clients call the node, which has stopped

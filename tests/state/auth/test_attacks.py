@@ -275,7 +275,7 @@ def failing_reads(v3: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
     """Fill the queue of reads, so that the member cannot confirm that it is up to date."""
     monkeypatch.setattr(v3.node.memory.reads, "limit", 0)
     monkeypatch.setattr(v3.node.memory.reads, "used", 1 << 20)
-    monkeypatch.setattr(v3.node.reader.linearizable, "_vital_count", 1 << 20)  # the reserved places too
+    monkeypatch.setattr(v3.node.reader.linearizable, "_priority_count", 1 << 20)  # the reserved places too
 
 
 @pytest.mark.usefixtures("failing_reads")

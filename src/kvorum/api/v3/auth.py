@@ -29,7 +29,7 @@ from kvorum.net.grpc.connection import UnaryHandler
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.server.auth import Auth
-from kvorum.server.logins import VitalLogins
+from kvorum.server.logins import PriorityLogins
 from kvorum.server.passwords import MAX_PASSWORD_BYTES, PasswordHasher
 from kvorum.server.reads.reader import Reader
 from kvorum.server.versions.cluster_version import MIN_CLUSTER_VERSION, Version, parse_version
@@ -76,7 +76,7 @@ class AuthService:
     reader: Reader
     cluster: Cluster
     auth: Auth
-    logins: VitalLogins
+    logins: PriorityLogins
     passwords: PasswordHasher
     blocking_calls: BlockingCalls
     log: Logger

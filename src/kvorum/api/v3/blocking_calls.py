@@ -17,7 +17,7 @@ from kvorum.net.grpc.connection import CallConnection
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http2.streams import CLOSED
-from kvorum.net.priority_calls import VITAL_METHODS
+from kvorum.net.priority_calls import PRIORITY_METHODS
 from kvorum.runtime.memory import MemoryBudget, long_bytes
 from kvorum.runtime.tasks import drop_cancellation, lanes, paced
 
@@ -133,7 +133,7 @@ class BlockingCalls:
         except EtcdError:
             answer.close()
             raise
-        lane = lanes().logins if call.method in VITAL_METHODS else lanes().requests
+        lane = lanes().logins if call.method in PRIORITY_METHODS else lanes().requests
         task = asyncio.get_running_loop().create_task(paced(lane, call.connection, answer))
         result = result_of or result_without_code
 

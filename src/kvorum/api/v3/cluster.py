@@ -75,7 +75,7 @@ class ClusterService:
         """List the members. With ``linearizable``, confirm first that this member's list is current."""
         if parse(MemberListRequest, body).linearizable:
             reads = self.reader.linearizable
-            reads.wait_vital(lambda error: call.run_deferred(partial(self._list, call, error)))
+            reads.wait_with_priority(lambda error: call.run_deferred(partial(self._list, call, error)))
         else:
             self._list(call, None)
 

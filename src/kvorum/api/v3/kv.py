@@ -175,7 +175,7 @@ class KvService:
         if request.serializable:
             self._times.run(partial(read, None))
         elif size == _HEALTH_READ_BYTES and call.message == HEALTH_READ:
-            self._reader.linearizable.wait_vital(read)
+            self._reader.linearizable.wait_with_priority(read)
         else:
             self._reader.linearizable.wait(read, size)
 

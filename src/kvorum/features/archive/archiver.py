@@ -118,7 +118,7 @@ class Archiver:
         self._recipient_check: Final = recipient_check
         self._refusal, self._next_recipient_check = "", 0.0
         self._has_tried_snapshot: Final = asyncio.Event()
-        self._beside: Final = surroundings.beside_loop
+        self._run_in_thread: Final = surroundings.run_in_thread
         self._reports: Final = FailureReports(node.problems)
         self._backlog: Final = Backlog(node.memory.archive)
         self._last_old_entry: Final = raft.last_index
@@ -212,7 +212,7 @@ class Archiver:
     async def _write_note(self, path: Path, write: Callable[[], None]) -> bool:
         """Write a file on the member's own disk. A failure is a problem of its own, and stops no upload."""
         try:
-            await self._beside(write)
+            await self._run_in_thread(write)
         except Exception as error:
             self._reports.note(path, error)
             return False
@@ -374,7 +374,9 @@ class Archiver:
         if known is None:
             listing, is_own, has_noted = await self._find_timeline()
         else:
-            listing = await self._beside(partial(listings.list_from, self._files(known.timeline), known.tip))
+            listing = await self._run_in_thread(
+                partial(listings.list_from, self._files(known.timeline), known.tip)
+            )
             is_own = listing.tip != known.tip and await self._is_own(listing.tip)
             has_noted = listings.reaches(listing, self.planner.note)
         note, cause = self.planner.note, ""
@@ -392,10 +394,10 @@ class Archiver:
 
         The third result says whether the archive still goes as far as the member has noted.
         """
-        timelines = sorted(await self._beside(self._store.folders), reverse=True)
+        timelines = sorted(await self._run_in_thread(self._store.folders), reverse=True)
         last, note, has_noted = None, self.planner.note, False
         for name in [name for name in timelines if names.cluster_of(name) == self._node.cluster.id]:
-            listing = await self._beside(partial(listings.list_from, self._files(name), None))
+            listing = await self._run_in_thread(partial(listings.list_from, self._files(name), None))
             has_noted = has_noted or listings.reaches(listing, note)
             if await self._is_own(listing.tip):
                 return listing, True, True
@@ -437,7 +439,7 @@ class Archiver:
         await self._check_recipients()
         former = self.planner.note
         if known is None and former is None:  # otherwise a missing folder means that its disk is not mounted
-            await self._beside(self._store.create)
+            await self._run_in_thread(self._store.create)
         tip = known.tip if known else None
         if tip is None or is_gap:
             after = Mark(base := self._backlog.before_newest(), names.NO_DIGEST)
@@ -453,7 +455,7 @@ class Archiver:
         files = self._files(known.timeline if known else self._new_timeline())
         assert after.entry < end.mark.entry, "each file advances its timeline"
         changes = ChangesFile(end, after, base)
-        self.uploaded_bytes += await self._beside(partial(files.write, changes.name, pieces))
+        self.uploaded_bytes += await self._run_in_thread(partial(files.write, changes.name, pieces))
         self._backlog.release(end.mark.entry)
         self.planner.uploaded(at := self._situation(), files.name, changes)
         if is_gap and tip is not None:
@@ -480,7 +482,7 @@ class Archiver:
         is_known = self.planner.state is State.UPLOADING and node.timers.time() < self._next_recipient_check
         if check is not None and not is_known:
             members, may_create = set(node.cluster.members), self.planner.note is None
-            self._refusal = await self._beside(partial(check.refusal, members, may_create))
+            self._refusal = await self._run_in_thread(partial(check.refusal, members, may_create))
             self._next_recipient_check = node.timers.time() + self._options.schedule.max_lag_seconds
             node.problems.update("archive-recipient", self._refusal)
         if self._refusal:
@@ -505,10 +507,10 @@ class Archiver:
                 raise ArchiveError("the database was copied within a batch of entries")
             snapshot = FullSnapshot(position, self._surroundings.random_hex(4))
             await self._until_durable(position.mark.entry)
-            size = await snapshots.upload(files, exported, snapshot, self._beside, self._file_bytes())
+            size = await snapshots.upload(files, exported, snapshot, self._run_in_thread, self._file_bytes())
         self.uploaded_bytes += size
         self._log.info("archived a full snapshot", revision=position.revision, size_bytes=size)
-        if not await self._beside(partial(listings.shows_snapshot, self._store, files.name, snapshot)):
+        if not await self._run_in_thread(partial(listings.shows_snapshot, self._store, files.name, snapshot)):
             cause = f"{files.url} does not list the snapshot that this member has just uploaded"
             self._reports.missing_snapshot(cause, self._node.timers.time())
             raise ArchiveError(cause)
@@ -518,13 +520,13 @@ class Archiver:
         await self._check_recipients()
         if (found := await hashes.compute(self._node, self._backlog)) is not None:
             tag = self._surroundings.random_hex(4)
-            size = await self._beside(partial(hashes.write, files, found, tag))
+            size = await self._run_in_thread(partial(hashes.write, files, found, tag))
             self.uploaded_bytes += size
             self.planner.hashed(self._node.timers.time(), found.position.mark.entry, found.steps)
 
     async def _record_step(self, files: TimelineFiles, step: ClockStep) -> None:
         if not self._refusal:  # otherwise the archive has no times of this member
-            await self._beside(partial(files.write, step.name, []))
+            await self._run_in_thread(partial(files.write, step.name, []))
         if step in self.clock_steps:
             self.clock_steps.remove(step)
 
@@ -538,14 +540,14 @@ class Archiver:
         if any(one.position.mark.entry < kept.position.mark.entry for one in listed):
             damage = None
             try:
-                await self._beside(partial(snapshots.check, files, kept))
+                await self._run_in_thread(partial(snapshots.check, files, kept))
             except DamagedError as error:
                 damage = error
             if damage is not None:
-                present = await self._beside(partial(files.names, names.SNAPSHOTS))
+                present = await self._run_in_thread(partial(files.names, names.SNAPSHOTS))
                 if kept.name in present:  # otherwise it has expired
                     self._reports.damage(damage, self._node.timers.time())
                 self.planner.found_damaged(kept)
                 return
-        if count := await self._beside(partial(snapshots.remove_before, files, kept)):
+        if count := await self._run_in_thread(partial(snapshots.remove_before, files, kept)):
             self._log.info("removed expired files from the archive", files=count, before=str(kept.position))

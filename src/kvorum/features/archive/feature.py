@@ -17,7 +17,7 @@ from kvorum.features.archive.planner import Schedule
 from kvorum.features.archive.precautions import Precautions, timelines_in
 from kvorum.features.archive.recipient_check import RecipientCheck
 from kvorum.features.archive.stores import open_store
-from kvorum.features.archive.surroundings import Surroundings, beside_loop
+from kvorum.features.archive.surroundings import Surroundings, run_in_thread
 from kvorum.features.host import Host
 from kvorum.proto.checkup_pb2 import VitalsResponse
 from kvorum.storage.layout import ARCHIVE_EMPTY_START_FILE, ARCHIVE_TIMELINE_FILE
@@ -83,10 +83,10 @@ class Archive:
         store, is_unattended = self._store, self._config.auto_join
         try:
             async with asyncio.timeout(None if is_unattended else _LISTING_SECONDS):
-                timelines = await beside_loop(partial(timelines_in, store))
+                timelines = await run_in_thread(partial(timelines_in, store))
                 if not timelines:
-                    await beside_loop(store.create)  # this fails below the mount point of a missing disk
-                    timelines = await beside_loop(partial(timelines_in, store))  # it may be mounted by now
+                    await run_in_thread(store.create)  # this fails below the mount point of a missing disk
+                    timelines = await run_in_thread(partial(timelines_in, store))  # it may be mounted by now
         except (ArchiveError, OSError) as error:
             if not is_unattended:  # the archiver reports the failure, and later any timeline that it finds
                 return ""

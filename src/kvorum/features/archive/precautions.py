@@ -11,7 +11,7 @@ from typing import Final, final
 from kvorum.features.archive import names
 from kvorum.features.archive.problems import KINDS
 from kvorum.features.archive.stores import ArchiveStore, FolderStore
-from kvorum.features.archive.surroundings import beside_loop, replace_text
+from kvorum.features.archive.surroundings import replace_text, run_in_thread
 from kvorum.telemetry.problems import Problems
 
 _SHORTEST_SECONDS: Final = 0.25
@@ -49,13 +49,13 @@ class Precautions:
         pause = _SHORTEST_SECONDS
         while True:
             with suppress(Exception):  # the archiver reports a store that fails
-                found = await beside_loop(partial(self._earlier_timelines, timeline := own()))
+                found = await run_in_thread(partial(self._earlier_timelines, timeline := own()))
                 if timeline is None:  # one of them may be the timeline that another founding member has begun
                     pause = min(pause, _UNDECIDED_SECONDS)
                 else:
                     self._show_empty_start(problems, found, cluster_id)
             with suppress(Exception):
-                problems.update("archive-disk", await beside_loop(self._shared_disk))
+                problems.update("archive-disk", await run_in_thread(self._shared_disk))
             await asyncio.sleep(pause)
             pause = min(2 * pause, _LONGEST_SECONDS)
 

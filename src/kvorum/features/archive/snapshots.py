@@ -40,7 +40,7 @@ async def upload(
     files: TimelineFiles,
     exported: ExportedSnapshot,
     snapshot: FullSnapshot,
-    beside_loop: RunInThread,
+    run_in_thread: RunInThread,
     block_bytes: int = limits.ARCHIVE_FILE_BYTES,
 ) -> int:
     """Write a snapshot, one block at a time. Returns the size of its files. Raises ArchiveError."""
@@ -49,10 +49,10 @@ async def upload(
     try:
         async for pieces in _blocks(exported, block_bytes):
             count += 1
-            size += await _write_block(beside_loop, partial(files.write, snapshot.block(count - 1), pieces))
+            size += await _write_block(run_in_thread, partial(files.write, snapshot.block(count - 1), pieces))
     except ArchiveError:
         with suppress(ArchiveError):  # otherwise each attempt would leave less room in a full store
-            await beside_loop(partial(files.delete, [snapshot.block(number) for number in range(count)]))
+            await run_in_thread(partial(files.delete, [snapshot.block(number) for number in range(count)]))
         raise
     v2_bytes, metadata = len(exported.snapshot.data), exported.snapshot.metadata
     conf_state = encode_conf_state(metadata.conf_state).hex()
@@ -60,7 +60,7 @@ async def upload(
         count, v2_bytes + exported.size, v2_bytes, metadata.index, metadata.term, conf_state
     )
     body = json.dumps(described._asdict()).encode()
-    return size + await _write_block(beside_loop, partial(files.write, snapshot.name, [body]))
+    return size + await _write_block(run_in_thread, partial(files.write, snapshot.name, [body]))
 
 
 async def _blocks(exported: ExportedSnapshot, block_bytes: int) -> AsyncIterator[list[bytes]]:
@@ -79,12 +79,12 @@ async def _blocks(exported: ExportedSnapshot, block_bytes: int) -> AsyncIterator
         yield pieces
 
 
-async def _write_block(beside_loop: RunInThread, write: Callable[[], int]) -> int:
+async def _write_block(run_in_thread: RunInThread, write: Callable[[], int]) -> int:
     for _ in range(_BLOCK_ATTEMPTS - 1):
         with suppress(ArchiveError):
-            return await beside_loop(write)
+            return await run_in_thread(write)
         await asyncio.sleep(_RETRY_SECONDS)
-    return await beside_loop(write)
+    return await run_in_thread(write)
 
 
 def describe(files: TimelineFiles, snapshot: FullSnapshot) -> Description:

@@ -20,7 +20,7 @@ class RunInThread(Protocol):
         """Return the call's result, or raise its error."""
 
 
-async def beside_loop[T](call: Callable[[], T]) -> T:
+async def run_in_thread[T](call: Callable[[], T]) -> T:
     """Run a call to the store. A store that hangs holds only this thread, and not the end of the program."""
     return await in_own_thread(partial(_without_panic, call), "kvorum-archive", daemon=True)
 
@@ -46,5 +46,5 @@ def replace_text(path: Path, text: str) -> None:
 class Surroundings(NamedTuple):
     """Threads, and the random part of names, which has the given number of bytes."""
 
-    beside_loop: RunInThread = beside_loop
+    run_in_thread: RunInThread = run_in_thread
     random_hex: Callable[[int], str] = secrets.token_hex

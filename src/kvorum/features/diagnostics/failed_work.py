@@ -184,7 +184,7 @@ async def _in_steps[T](items: Iterable[T]) -> AsyncIterator[T]:
     for number, item in enumerate(items, 1):
         yield item
         if not number % _STEP_ITEMS:
-            await checkpoint(lanes().vital, _in_steps)
+            await checkpoint(lanes().priority, _in_steps)
 
 
 def _commonest(failures: Counter[WorkFailure], text_of: Callable[[WorkFailure], str]) -> str:

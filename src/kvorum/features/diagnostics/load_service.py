@@ -76,7 +76,7 @@ class LoadService:
     async def _top(self, hides_v2: Callable[[], bool], call: StreamCall) -> None:
         await call.read()  # the request has no fields
         seconds = max(1.0, self._loop.time() - self._begun[0])
-        total, lane = LoadTable(), lanes().vital
+        total, lane = LoadTable(), lanes().priority
         names: dict[str, None] = {}
         is_hidden = hides_v2()
         for key, row in self._rows():

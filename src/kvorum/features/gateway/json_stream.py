@@ -20,7 +20,7 @@ from kvorum.features.gateway.loopback import STOPPED, TOO_LARGE, LoopbackPool, M
 from kvorum.net.http1.types import HttpResponse
 from kvorum.net.http2 import frames
 from kvorum.net.http2.client import ClientCall, End
-from kvorum.net.priority_calls import VITAL_METHODS
+from kvorum.net.priority_calls import PRIORITY_METHODS
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.tasks import checkpoint, lanes
 
@@ -107,7 +107,7 @@ class JsonStream(ClientCall):
         Each line must be one HTTP chunk, because clients such as etcd3gw parse chunk by chunk.
         """
         kind, scheduler, connection = self._method.output_type, lanes(), self._connection
-        lane = scheduler.vital if _is_vital(self._method) else scheduler.events
+        lane = scheduler.priority if _has_priority(self._method) else scheduler.events
         try:
             while True:
                 while self._messages:
@@ -247,9 +247,9 @@ def _turn_for(method: MethodDescriptor, size: int) -> Awaitable[None]:
     """Wait until the next step of an object of this size may run."""
     if size > GATEWAY_SPLIT_BYTES:
         return checkpoint(lanes().long)
-    return checkpoint(lanes().vital if _is_vital(method) else lanes().input)
+    return checkpoint(lanes().priority if _has_priority(method) else lanes().input)
 
 
 @cache
-def _is_vital(method: MethodDescriptor) -> bool:
-    return f"/{method.containing_service.full_name}/{method.name}" in VITAL_METHODS
+def _has_priority(method: MethodDescriptor) -> bool:
+    return f"/{method.containing_service.full_name}/{method.name}" in PRIORITY_METHODS

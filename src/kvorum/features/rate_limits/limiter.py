@@ -9,7 +9,7 @@ from kvorum.net.calls import CallRecord
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
-from kvorum.net.priority_calls import HEALTH_READ, VITAL_METHODS
+from kvorum.net.priority_calls import HEALTH_READ, PRIORITY_METHODS
 
 _WATCH: Final = "/etcdserverpb.Watch/Watch"
 _PROBES: Final = {"/etcdserverpb.KV/Range": HEALTH_READ, "/etcdserverpb.Maintenance/Alarm": b""}
@@ -31,7 +31,12 @@ class CallLimiter:
 
     def admits_call(self, call: UnaryCall | StreamCall, message: bytes) -> bool:
         path = call.request.path
-        if not self._budgets.rules or path in VITAL_METHODS or path == _WATCH or _PROBES.get(path) == message:
+        if (
+            not self._budgets.rules
+            or path in PRIORITY_METHODS
+            or path == _WATCH
+            or _PROBES.get(path) == message
+        ):
             return True
         budgets = self._budgets_of(call)
         is_admitted = self._budgets.admit(budgets, len(message))

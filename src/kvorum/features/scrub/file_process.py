@@ -55,7 +55,7 @@ class _Scrub:
         self.findings.faults += result.faults
         for path in result.paths:
             with suppress(FileNotFoundError):  # it was purged
-                self._check_medium(path)
+                self._check_blocks(path)
         self.findings.log_files = len(result.paths)
 
     def check_database(self, path: str, map_bytes: int, identity: FileIdentity) -> None:
@@ -73,12 +73,12 @@ class _Scrub:
                 raise FileReplacedError(path) from error
             self.findings.faults.append(str(error))
         except OSError:
-            self._check_medium(path)  # it finds a bad sector
+            self._check_blocks(path)  # it finds a bad sector
             raise
         self._state = b""
-        self._check_medium(path)
+        self._check_blocks(path)
 
-    def _check_medium(self, path: str) -> None:
+    def _check_blocks(self, path: str) -> None:
         if fault := find_bad_block(path, self._has_read):
             self.findings.faults.append(f"the file {path} is damaged: {fault}")
 

@@ -119,7 +119,7 @@ class Monitor:
             self._has_failed or self.node.timers.time() >= self._saved_at + seconds or self._lags_snapshot()
         )
 
-    async def check_directory(self, beside_loop: RunInThread) -> Directory:
+    async def check_directory(self, run_in_thread: RunInThread) -> Directory:
         """Return whether the data directory is still the member's own, and if so, save the records there."""
         node, records, cluster = self.node, self._records, self.node.cluster
         for member_id in [one for one in self._seen if cluster.is_removed(one)]:
@@ -143,7 +143,7 @@ class Monitor:
                 self._saved, self._saved_at = (history, peers), now
 
         try:
-            await beside_loop(check)
+            await run_in_thread(check)
         except OSError as error:
             node.problems.report("peers-file", error)
             self._has_failed = True

@@ -92,7 +92,7 @@ class ChecksHost:
     """Checks the flags of an empty member, and returns them with the members from any discovery."""
     new_id: Callable[[], int]
     """Returns 63 random bits."""
-    beside_loop: RunInThread
+    run_in_thread: RunInThread
     archive_obstacle: Callable[[], Awaitable[str]]
     """Returns why the archive forbids an empty cluster, or an empty text."""
     fail: Callable[[BaseException], None]
@@ -270,7 +270,7 @@ class IntegrityChecks:
         if not own.continues(seen.own) or not await self.exchange.share_promises(own):
             return False
         if monitor.is_save_due():
-            await monitor.check_directory(self._host.beside_loop)
+            await monitor.check_directory(self._host.run_in_thread)
         return not (monitor.node.damage.cause or self._has_lost_entries())
 
     async def wait_for_first_entry(self, failed: asyncio.Future[BaseException]) -> None:
@@ -493,7 +493,7 @@ class IntegrityChecks:
     async def _directory(self) -> Directory:
         read = self._read
         if self._monitor is not None:
-            return await self._monitor.check_directory(self._host.beside_loop)
+            return await self._monitor.check_directory(self._host.run_in_thread)
         if self.state is not DataState.UNREAD and (listing := self.records.listing()) != read.listing:
             read.listing, read.changed_at = listing, self._time()
         if read.changed_at is None:

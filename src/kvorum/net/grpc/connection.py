@@ -78,7 +78,7 @@ class CallPlan:
         "client",
         "counters",
         "encoding",
-        "is_vital",
+        "has_priority",
         "origin",
         "refusal",
         "refusal_code",
@@ -96,7 +96,7 @@ class CallPlan:
         self.timeout = NO_DEADLINE
         self.encoding = ""
         self.origin = ""
-        self.is_vital = False
+        self.has_priority = False
         self.refusal = b""
         self.refusal_code = OK
 

@@ -22,7 +22,7 @@ from kvorum.net.http2 import frames
 from kvorum.net.http2.frames import encode_fields
 from kvorum.net.http2.requests import Request
 from kvorum.net.metering import Meter
-from kvorum.net.priority_calls import VITAL_METHODS
+from kvorum.net.priority_calls import PRIORITY_METHODS
 
 GRPC_KEEPALIVE_MIN_TIME_SECONDS: Final = 5.0
 """``--grpc-keepalive-min-time``: pings that follow each other faster than this count as strikes."""
@@ -146,7 +146,7 @@ class MethodTable:
             if plan.stream_handler is None:
                 raise unknown_method(request.path, self.services)
         plan.chain = self._chains[request.path]
-        plan.is_vital = request.path in VITAL_METHODS
+        plan.has_priority = request.path in PRIORITY_METHODS
         plan.counters = self._call_counters.methods[request.path]
         plan.client = self._call_counters.client(version)
 

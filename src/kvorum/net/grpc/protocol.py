@@ -230,7 +230,7 @@ class GrpcProtocol(CallConnection):
         return bool(self.waiting) and not self._engine.congested
 
     def _read_ahead(self) -> bool:
-        """Parse a piece of overdue input, and run only its vital calls. Returns whether to continue."""
+        """Parse a piece of overdue input, and run only its priority calls. Returns whether to continue."""
         if self._can_handle() and self._may_queue():
             self.is_reading_ahead = True
             try:
@@ -340,7 +340,7 @@ class GrpcProtocol(CallConnection):
             assert self._transport is not None, "it has received the request"
             return HttpStream(stream_id, request, send_window, self, self._transport, self.open_http())
         else:
-            lane = self._lanes.vital if plan.is_vital else self._lanes.requests
+            lane = self._lanes.priority if plan.has_priority else self._lanes.requests
             call = StreamCall(stream_id, request, send_window, self, lane)
         if timeout_seconds:
             self._set_deadline(call, self._engine.now + timeout_seconds)
@@ -398,8 +398,8 @@ class GrpcProtocol(CallConnection):
     def serve_soon(self, call: StreamCall) -> None:
         """Call ``call.serve`` after the frames that are being handled, or in a later turn."""
         plan: CallPlan = call.request.plan
-        if plan.is_vital and self._lanes.requests.waiting.queues:
-            self._lanes.vital.later(self, call.serve_alone)
+        if plan.has_priority and self._lanes.requests.waiting.queues:
+            self._lanes.priority.later(self, call.serve_alone)
             return
         if not self._will_serve and not self._to_serve:
             self._lanes.requests.later(self, self._serve_next)

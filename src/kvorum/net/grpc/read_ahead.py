@@ -1,9 +1,10 @@
-"""Finds the vital calls in the input that an overloaded member has no time for.
+"""Finds the priority calls in the input that an overloaded member has no time for.
 
 A connection normally runs each request as soon as it has parsed it, which is cheapest. Under overload, its
 bytes can therefore wait for seconds, and a renewal or a probe among them would wait as long. So a connection
-whose input is overdue *reads ahead*: it parses the requests, runs the vital ones (``net/priority_calls.py``),
-and queues the others for its next turns. Parsing costs a fraction of running, so it keeps up.
+whose input is overdue *reads ahead*: it parses the requests, runs those with priority
+(``net/priority_calls.py``), and queues the others for its next turns. Parsing costs a fraction of running, so
+it keeps up.
 """
 
 from collections import OrderedDict

@@ -224,7 +224,7 @@ class UnaryCall(GrpcCall):
             self.wait(message)
             return
         plan: CallPlan = self.request.plan
-        if connection.is_reading_ahead and not plan.is_vital and message != HEALTH_READ:
+        if connection.is_reading_ahead and not plan.has_priority and message != HEALTH_READ:
             self.wait(message)
             return
         self.phase = RUNNING

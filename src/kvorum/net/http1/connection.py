@@ -124,8 +124,8 @@ class HttpConnection(asyncio.Protocol):
         if self._server.sweeper is None:
             self._server.start_sweeping(self._loop)
         if self._current.request is None and self._parser.request is None and not self._scheduled:
-            if data.startswith(self._server.vital):
-                self._lane = self._lanes.vital
+            if data.startswith(self._server.priority_prefixes):
+                self._lane = self._lanes.priority
             else:
                 self._lane = self._lanes.logins if data.startswith(LOGIN_HTTP) else self._lanes.requests
         self._parser.ahead += data
@@ -137,7 +137,7 @@ class HttpConnection(asyncio.Protocol):
 
     def _receive_first(self) -> None:
         if self.receive_piece():
-            lane = self._lanes.vital if self._server.vital == ALL_HTTP else self._lanes.input
+            lane = self._lanes.priority if self._server.priority_prefixes == ALL_HTTP else self._lanes.input
             lane.submit(self, self.receive_piece)
 
     def receive_piece(self) -> bool:

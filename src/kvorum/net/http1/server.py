@@ -30,7 +30,7 @@ from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.router import Handler, Route, Router
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.http1.uncompiled import ServedConnection
-from kvorum.net.priority_calls import VITAL_HTTP
+from kvorum.net.priority_calls import PRIORITY_HTTP
 from kvorum.net.sockets import wait_or_abort
 from kvorum.runtime.memory import ConnectionPool, MemoryBudget, Pool
 from kvorum.telemetry.logging import Logger
@@ -49,8 +49,8 @@ class HttpServer:
 
     If ``gate`` is given, it is called first for every routed request. It may return a response, or set
     ``request.extra_head`` (complete header lines), which the response then includes. ``unsent`` counts the
-    answers that clients have not read; other servers may share it. Requests that begin with one of ``vital``
-    do not wait behind the others.
+    answers that clients have not read; other servers may share it. Requests that begin with one of
+    ``priority_prefixes`` do not wait behind the others.
     """
 
     def __init__(
@@ -66,9 +66,9 @@ class HttpServer:
         stall_seconds: float = inf,
         half_closed_seconds: float = HTTP1_HALF_CLOSED_SECONDS,
         linger_seconds: float = limits.HTTP1_LINGER_SECONDS,
-        vital: tuple[bytes, ...] = VITAL_HTTP,
+        priority_prefixes: tuple[bytes, ...] = PRIORITY_HTTP,
     ) -> None:
-        self.vital: Final = vital
+        self.priority_prefixes: Final = priority_prefixes
         self.logger: Final = logger
         self.gate: Final = gate
         self.unsent: Final = unsent or MemoryBudget().responses
@@ -188,7 +188,7 @@ class HttpServer:
 
 
 def timed_server(
-    logger: Logger, gate: Gate | None = None, vital: tuple[bytes, ...] = VITAL_HTTP
+    logger: Logger, gate: Gate | None = None, priority_prefixes: tuple[bytes, ...] = PRIORITY_HTTP
 ) -> HttpServer:
     """Return a server with timeouts, for other members or the console, which never pause for long."""
     return HttpServer(
@@ -196,5 +196,5 @@ def timed_server(
         gate=gate,
         request_seconds=limits.HTTP1_REQUEST_SECONDS,
         stall_seconds=limits.HTTP1_STALL_SECONDS,
-        vital=vital,
+        priority_prefixes=priority_prefixes,
     )

@@ -635,5 +635,5 @@ class PendingHandshake(asyncio.Protocol):
         if isinstance(ssl_context, ServerContext) and ssl_context.names_users and self._certificates:
             known[EXTRA_INFO] = self._certificates[0].common_name
         on_lost = self._queue.tls.admit(transport, self._certificates, self._address.rsplit(":", 1)[0])
-        lane = lanes().vital if self._queue.endpoint == "peer" else lanes().input
+        lane = lanes().priority if self._queue.endpoint == "peer" else lanes().input
         TlsTransport(transport, channel, known, lane, on_lost).begin(self._queue.make_protocol())

@@ -1,6 +1,6 @@
 """Refuses TLS settings that ask for a protection which the listeners would not give.
 
-A plain URL on a loopback address or a Unix socket is no open door, because no other host can reach it.
+A plain URL on a loopback address or a Unix socket is not insecure, because no other host can reach it.
 """
 
 from collections.abc import Sequence
@@ -9,7 +9,7 @@ from kvorum.base.urls import Url, is_loopback
 from kvorum.net.tls.info import TlsError, TlsInfo
 
 
-def refuse_open_doors(kind: str, info: TlsInfo, urls: Sequence[Url]) -> None:
+def refuse_insecure_settings(kind: str, info: TlsInfo, urls: Sequence[Url]) -> None:
     """Raise TlsError for a setting of the ``client`` or ``peer`` listeners that would not take effect."""
     twin = "peer-" if kind == "peer" else ""
     restrictions = {

@@ -7,7 +7,7 @@ A client therefore borrows a connection of its own while it has calls in progres
 one with clients that have about as many calls in progress as it has. However many clients are busy, one that
 waits for each response is then behind at most one call of each other client.
 
-The pool's own connection is always open, and decides which member is used. It stays free for vital calls:
+The pool's own connection is always open, and decides which member is used. It stays free for priority calls:
 lease renewals, and one login or probe of each client.
 """
 
@@ -91,18 +91,18 @@ class Routes:
         self._all: Final = (self.watches, self.waits, self._streams, *self._shared, *self._free)
 
     @contextmanager
-    def of(self, connection: object, *, is_stream: bool, is_vital: bool) -> Iterator[MemberRoute | None]:
+    def of(self, connection: object, *, is_stream: bool, has_priority: bool) -> Iterator[MemberRoute | None]:
         """Return the route for a call that lasts until the block ends, or None for the pool's connection.
 
         A stream never shares one with the unary calls of others, which a member would hold back while the
         stream's client does not read.
         """
-        if is_vital and is_stream:
+        if has_priority and is_stream:
             yield None
             return
-        client = connection, is_vital  # a login does not even wait behind its own client's other calls
+        client = connection, has_priority  # a login does not even wait behind its own client's other calls
         calls = self._calls[client] = self._calls[client] + 1
-        if client not in self._lent and not is_vital:
+        if client not in self._lent and not has_priority:
             for route in reversed(self._free):
                 if route.is_idle:
                     self._free.remove(route)
@@ -110,7 +110,7 @@ class Routes:
                     break
         shared = self._streams if is_stream else self._shared[bisect_left(_SHARED_CALLS, calls)]
         try:
-            yield None if is_vital and calls == 1 else self._lent.get(client, shared)
+            yield None if has_priority and calls == 1 else self._lent.get(client, shared)
         finally:
             self._calls[client] -= 1
             if not self._calls[client]:

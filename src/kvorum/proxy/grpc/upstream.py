@@ -24,7 +24,7 @@ from kvorum.client.transport.failover_stream import FailoverStream
 from kvorum.client.watching.progress import is_reliable_version
 from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY, RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
 from kvorum.net.http2.frames import encode_fields
-from kvorum.net.priority_calls import VITAL_METHODS
+from kvorum.net.priority_calls import PRIORITY_METHODS
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.history import SeenHistory, header_of, linearizable_count
 from kvorum.proxy.grpc.routes import MemberRoute, Routes
@@ -216,7 +216,7 @@ class Upstream:
             return nullcontext()
         if method in _WAITING:
             return nullcontext(self._routes.waits)
-        return self._routes.of(client, is_stream=is_stream, is_vital=method in VITAL_METHODS)
+        return self._routes.of(client, is_stream=is_stream, has_priority=method in PRIORITY_METHODS)
 
 
 def forwarded_metadata(metadata: Mapping[str, list[str]]) -> Metadata:

@@ -285,7 +285,7 @@ class Leases:
             return False
         if (self.is_alone() and not applies) or await self._catch_up(is_health_check=not applies):
             return self._is_primary()
-        await checkpoint(lanes().vital, self)  # a refusal does not wait, and the caller may retry at once
+        await checkpoint(lanes().priority, self)  # a refusal does not wait, and the caller may retry at once
         return False
 
     async def _confirm_renewal(self) -> bool:

@@ -153,7 +153,7 @@ class LeaseRequests[T]:
             await results
         finally:
             self.remove(answered)
-        await checkpoint(lanes().vital, client)  # one batch can wake thousands of calls
+        await checkpoint(lanes().priority, client)  # one batch can wake thousands of calls
         return results.result()
 
     async def _ask_singly(self, lease_id: int, client: object) -> T | None:
@@ -167,7 +167,7 @@ class LeaseRequests[T]:
         seconds = limits.LEASE_PRIMARY_RETRY_SECONDS if self.position.leader else LEASE_LEADER_RETRY_SECONDS
         if (left := deadline - self.timers.time()) > 0:
             await pause(self.timers, min(seconds, left))
-        await checkpoint(lanes().vital, client)
+        await checkpoint(lanes().priority, client)
 
 
 def _answered[T](lease_ids: list[int], results: list[T | None]) -> dict[int, T]:

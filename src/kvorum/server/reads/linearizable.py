@@ -5,8 +5,8 @@ wait for (thesis §6.4). Once that index is applied, the reads run in the order 
 confirm a batch, it is requested again, and finally it fails with a timeout. Source: etcd
 ``server/etcdserver/v3_server.go`` (linearizableReadLoop).
 
-Under overload, confirmed reads wait for seconds until the member has time for them. *Vital* reads share their
-confirmation, but run before them. These are the reads that cost almost nothing, and on which renewals,
+Under overload, confirmed reads wait for seconds until the member has time for them. *Priority reads* share
+their confirmation, but run before them. These are the reads that cost almost nothing, and on which renewals,
 probes, logins and the member's own jobs depend.
 """
 
@@ -32,8 +32,8 @@ _CALL_BYTES: Final = 2048
 READS_PER_ROUND: Final = 1024
 """Reads that one round of the Ready loop answers, 10 µs each. Without a leader, 100,000 of them may wait."""
 
-VITAL_READS: Final = 4096
-"""Vital reads that may wait even if other reads have filled the pool."""
+PRIORITY_READS: Final = 4096
+"""Priority reads that may wait even if other reads have filled the pool."""
 
 _READS_AT_ONCE: Final = 8
 """Reads between two checks of the time."""
@@ -47,7 +47,7 @@ def _run(work: Callable[[], None]) -> None:
 
 @final
 class HealthCheck:
-    """A vital read that does not wait for entries that take long to apply."""
+    """A priority read that does not wait for entries that take long to apply."""
 
     __slots__ = ("_done",)
 
@@ -73,11 +73,13 @@ class RoutineRead:
 
 @final
 class _Batch:
-    __slots__ = ("asked_at", "began", "contexts", "deadline", "index", "reads", "size", "vital")
+    __slots__ = ("asked_at", "began", "contexts", "deadline", "index", "priority_reads", "reads", "size")
 
-    def __init__(self, reads: list[Read], vital: list[Read], size: int, now: float, deadline: float) -> None:
+    def __init__(
+        self, reads: list[Read], priority: list[Read], size: int, now: float, deadline: float
+    ) -> None:
         self.reads = reads
-        self.vital = vital
+        self.priority_reads = priority
         self.size: Final = size
         """The memory of ``reads``."""
         self.contexts: Final[list[bytes]] = []
@@ -89,7 +91,7 @@ class _Batch:
 
     def is_routine(self) -> bool:
         """Return whether the batch has only the member's own periodic read, of which one runs at a time."""
-        return len(self.reads) == 1 and not self.vital and isinstance(self.reads[0], RoutineRead)
+        return len(self.reads) == 1 and not self.priority_reads and isinstance(self.reads[0], RoutineRead)
 
 
 @final
@@ -104,19 +106,19 @@ class LinearizableReads:
     __slots__ = (
         "_asked",
         "_confirmed",
+        "_confirmed_priority",
         "_failed",
         "_has_time",
         "_health_checks",
         "_ids",
         "_log",
+        "_priority_count",
         "_run_batch",
         "_schedule_round",
         "_timeout_seconds",
-        "_vital",
-        "_vital_count",
         "_waiting",
         "_waiting_bytes",
-        "_waiting_vital",
+        "_waiting_priority",
         "failed_total",
         "pool",
         "slow_total",
@@ -142,15 +144,15 @@ class LinearizableReads:
         self._timeout_seconds: Final = timeout_seconds
         self._waiting: list[Read] = []
         self._waiting_bytes = 0
-        self._waiting_vital: list[Read] = []
-        self._vital_count = 0
-        """The vital reads that the pool counts, in whichever queue."""
+        self._waiting_priority: list[Read] = []
+        self._priority_count = 0
+        """The priority reads that the pool counts, in whichever queue."""
         self.pool: Final = pool
         self._asked: _Batch | None = None
         self._confirmed: Final[deque[_Batch]] = deque()
         self._health_checks: Final[deque[tuple[int, Read]]] = deque()
-        self._vital: Final[deque[tuple[int, Read]]] = deque()
-        """The confirmed health checks and other vital reads, each after its read index."""
+        self._confirmed_priority: Final[deque[tuple[int, Read]]] = deque()
+        """The confirmed health checks and other priority reads, each after its read index."""
         self._failed: Final[deque[tuple[Read, errors.EtcdError]]] = deque()
         self.failed_total = 0
         """Batches that a change of the leader has ended. etcd counts in the same way."""
@@ -175,17 +177,17 @@ class LinearizableReads:
         if len(self._waiting) == 1:
             self._schedule_round()
 
-    def wait_vital(self, read: Read) -> None:
+    def wait_with_priority(self, read: Read) -> None:
         """Do as ``wait`` does, but let ``read`` overtake the other reads. It must take almost no time."""
-        if self._vital_count >= VITAL_READS and not self.pool.has_room(_CALL_BYTES):
+        if self._priority_count >= PRIORITY_READS and not self.pool.has_room(_CALL_BYTES):
             self._fail([read], errors.ERR_REQUEST_TOO_MANY_REQUESTS())
             return
-        self._count_vital(1)
-        self._waiting_vital.append(read)
+        self._count_priority(1)
+        self._waiting_priority.append(read)
         self._schedule_round()
 
-    def _count_vital(self, more: int) -> None:
-        self._vital_count += more
+    def _count_priority(self, more: int) -> None:
+        self._priority_count += more
         self.pool.used += more * _CALL_BYTES
 
     def next_request(self, now: float) -> bytes | None:
@@ -200,18 +202,18 @@ class LinearizableReads:
             if now - asked.asked_at < READ_INDEX_RETRY_SECONDS:
                 return None
             asked.asked_at = now
-            if self._waiting or self._waiting_vital or not asked.is_routine():
+            if self._waiting or self._waiting_priority or not asked.is_routine():
                 self._log.warn(
                     "waiting for ReadIndex response took too long, retrying",
                     sent_request_id=int.from_bytes(asked.contexts[-1], "big"),
                     retry_timeout=timedelta(seconds=READ_INDEX_RETRY_SECONDS),
                 )
-        elif self._waiting or self._waiting_vital:
+        elif self._waiting or self._waiting_priority:
             deadline = now + self._timeout_seconds
             asked = self._asked = _Batch(
-                self._waiting, self._waiting_vital, self._waiting_bytes, now, deadline
+                self._waiting, self._waiting_priority, self._waiting_bytes, now, deadline
             )
-            self._waiting, self._waiting_vital, self._waiting_bytes = [], [], 0
+            self._waiting, self._waiting_priority, self._waiting_bytes = [], [], 0
         else:
             return None
         asked.contexts.append(self._ids.next().to_bytes(8, "big"))
@@ -229,22 +231,24 @@ class LinearizableReads:
         self._asked = None
         if asked.reads:
             self._confirmed.append(asked)
-        if asked.vital:
-            vital, asked.vital = asked.vital, []
-            for read in vital:
-                (self._health_checks if isinstance(read, HealthCheck) else self._vital).append((index, read))
+        if asked.priority_reads:
+            priority, asked.priority_reads = asked.priority_reads, []
+            for read in priority:
+                (self._health_checks if isinstance(read, HealthCheck) else self._confirmed_priority).append(
+                    (index, read)
+                )
         if self.timeline is not None:
             self.timeline.confirm_reads(asked.began, index)
-        if self._waiting or self._waiting_vital:
+        if self._waiting or self._waiting_priority:
             self._schedule_round()
 
     def run(self, applied_index: int) -> None:
         """Run the reads whose index has been applied, and answer failed ones, some in each round."""
         if self._failed:
             self._answer_failed()
-        if self._vital_count:
-            self._run_vital(self._health_checks, applied_index)
-            self._run_vital(self._vital, applied_index)
+        if self._priority_count:
+            self._run_priority(self._health_checks, applied_index)
+            self._run_priority(self._confirmed_priority, applied_index)
         if self._confirmed and self._confirmed[0].index <= applied_index:
             self._run_batch(partial(self._run_confirmed, applied_index))
 
@@ -272,13 +276,13 @@ class LinearizableReads:
 
         A member that does not have these entries yet is not healthy. ``committed`` is the last that it has.
         """
-        self._run_vital(self._health_checks, committed)
+        self._run_priority(self._health_checks, committed)
 
-    def _run_vital(self, confirmed: deque[tuple[int, Read]], index: int) -> None:
+    def _run_priority(self, confirmed: deque[tuple[int, Read]], index: int) -> None:
         for _ in range(READS_PER_ROUND):
             if not confirmed or confirmed[0][0] > index:
                 return
-            self._count_vital(-1)
+            self._count_priority(-1)
             self._succeed([confirmed.popleft()[1]])
         self._schedule_round()
 
@@ -316,20 +320,20 @@ class LinearizableReads:
         batches = [*self._confirmed, *([self._asked] if self._asked is not None else [])]
         self._confirmed.clear()
         self._asked = None
-        waiting = self._waiting + self._waiting_vital + [read for read, _ in self._failed]
-        self._waiting, self._waiting_vital = [], []
+        waiting = self._waiting + self._waiting_priority + [read for read, _ in self._failed]
+        self._waiting, self._waiting_priority = [], []
         self._failed.clear()
-        for queue in (self._health_checks, self._vital):
+        for queue in (self._health_checks, self._confirmed_priority):
             waiting += [read for _, read in queue]
             queue.clear()
-        self.pool.used = self._waiting_bytes = self._vital_count = 0
-        for reads in (*(batch.reads + batch.vital for batch in batches), waiting):
+        self.pool.used = self._waiting_bytes = self._priority_count = 0
+        for reads in (*(batch.reads + batch.priority_reads for batch in batches), waiting):
             self._fail(reads, error)
 
     def _fail_batch(self, batch: _Batch, error: errors.EtcdError) -> None:
         self.pool.used -= batch.size
-        self._count_vital(-len(batch.vital))
-        self._failed.extend((read, error) for read in batch.vital + batch.reads)
+        self._count_priority(-len(batch.priority_reads))
+        self._failed.extend((read, error) for read in batch.priority_reads + batch.reads)
         self._answer_failed()
 
     def _answer_failed(self) -> None:

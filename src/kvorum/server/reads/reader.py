@@ -57,7 +57,7 @@ class Reader:
 
         A health check does not wait for log entries that take long to apply. It fails while writes time out
         because of the disk. ``request_bytes`` is the size of a client's request that the caller keeps
-        meanwhile. Without one, the read is vital, so it does not wait behind those of clients.
+        meanwhile. Without one, the read has priority, so it does not wait behind those of clients.
 
         Raises:
             EtcdError: ERR_TIMEOUT, ERR_LEADER_CHANGED, ERR_STOPPED, ERR_REQUEST_TOO_MANY_REQUESTS.
@@ -69,7 +69,7 @@ class Reader:
         if request_bytes:
             self.linearizable.wait(read, request_bytes)
         else:
-            self.linearizable.wait_vital(HealthCheck(read) if is_health_check else read)
+            self.linearizable.wait_with_priority(HealthCheck(read) if is_health_check else read)
         error = await confirmed
         if error is not None:
             raise copy(error)  # the reads of a batch share the error, and this frame refers to it

@@ -37,7 +37,7 @@ class SimulatedStore:
         """The size of all files."""
         return sum(map(len, self.files.values()))
 
-    async def beside_loop[T](self, call: Callable[[], T]) -> T:
+    async def run_in_thread[T](self, call: Callable[[], T]) -> T:
         """Run a member's call. The member may die before the store gets it, or before the response."""
         await asyncio.sleep(self.request_seconds * self._dice.random())
         result = call()
