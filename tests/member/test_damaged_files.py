@@ -75,7 +75,7 @@ def root(used: Used, tmp_path: Path) -> Path:
 def start(root: Path, wal_dir: str = "") -> closing[OpenedFiles]:
     machine = Machine(disk=OsDisk(synced=False), segment_bytes=SEGMENT_BYTES, sync_database=skip_sync)
     config = load([f"--data-dir={root}", f"--wal-dir={wal_dir}"], {}, Logger([]))
-    return closing(Bootstrap(config, Logger([]), clock=lambda: 0.0, machine=machine).begin())
+    return closing(Bootstrap(config, Logger([]), clock=lambda: 0.0, machine=machine).open())
 
 
 def state_of(root: Path) -> tuple[object, dict[bytes, list[tuple[bytes, bytes]]]]:

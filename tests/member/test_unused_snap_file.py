@@ -17,7 +17,7 @@ VOTERS = ConfState((1, 2, 3))
 
 def start(data_dir: Path) -> OpenedFiles:
     config = load([f"--data-dir={data_dir}"], {}, silent_log(), default_host=lambda: "")
-    return Bootstrap(config, silent_log(), clock=lambda: 0.0).begin()
+    return Bootstrap(config, silent_log(), clock=lambda: 0.0).open()
 
 
 def test_a_snapshot_that_a_crash_kept_out_of_the_log_is_not_used_later(tmp_path: Path) -> None:

@@ -44,7 +44,7 @@ async def proxy(*members: str) -> AsyncIterator[tuple[Url, HttpClient]]:
     finally:
         client.close()
         await client.wait_closed()
-        await listener.shutdown(0.1)
+        await listener.stop(0.1)
 
 
 @pytest.mark.parametrize(("method", "copies"), [("PUT", 1), ("POST", 1), ("DELETE", 1), ("GET", 2)])

@@ -210,11 +210,11 @@ class Ports:
         The peer port stays open: running calls need it, and so does the transfer of leadership.
         """
         bound = (one for one in (self._clients, self._http_clients, self._scrapers) if one is not None)
-        await asyncio.gather(*(one.shutdown(grace_seconds) for one in bound))
+        await asyncio.gather(*(one.stop(grace_seconds) for one in bound))
 
     async def shutdown_peers(self, grace_seconds: float) -> None:
         if self._peers is not None:
-            await self._peers.shutdown(grace_seconds)
+            await self._peers.stop(grace_seconds)
         if self._room_check is not None:
             self._room_check.cancel()
 

@@ -91,7 +91,7 @@ class ConsoleServer:
 
     async def close(self) -> None:
         """Close the connections to browsers and members."""
-        await self.http.shutdown(0)
+        await self.http.stop(0)
         for cluster in self._clusters.values():
             await cluster.close()
 

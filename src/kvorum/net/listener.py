@@ -61,7 +61,7 @@ class ProtocolServer(Protocol):
     def protocol(self) -> asyncio.Protocol:
         """Return the protocol object of a new connection."""
 
-    async def shutdown(self, grace_seconds: float) -> None:
+    async def stop(self, grace_seconds: float) -> None:
         """Finish open requests, then close every connection."""
 
 
@@ -233,15 +233,15 @@ class Listener:
         if self._handshake_queue is not None:
             self._handshake_queue.close()
 
-    async def shutdown(self, grace_seconds: float) -> None:
+    async def stop(self, grace_seconds: float) -> None:
         """Stop accepting, and give open requests of both protocols up to ``grace_seconds`` to finish."""
         self.stop_accepting()
         for task in list(self._connecting):
             task.cancel()
         await asyncio.gather(*self._connecting, return_exceptions=True)
-        await asyncio.gather(self.http1.shutdown(grace_seconds), self.http2.shutdown(grace_seconds))
+        await asyncio.gather(self.http1.stop(grace_seconds), self.http2.stop(grace_seconds))
         if self._overflow is not None:
-            await self._overflow.shutdown(0)
+            await self._overflow.stop(0)
 
     @property
     def connections(self) -> int:

@@ -89,5 +89,5 @@ class _NoHttp2(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         cast("asyncio.Transport", transport).abort()
 
-    async def shutdown(self, grace_seconds: float) -> None:
+    async def stop(self, grace_seconds: float) -> None:
         """Do nothing: no connection stays open."""

@@ -133,7 +133,7 @@ class HttpProxy:
         self._expiry.stop()
         if self._refreshing is not None:
             self._refreshing.cancel()
-        await self._listener.shutdown(PROXY_GRACE_SECONDS)
+        await self._listener.stop(PROXY_GRACE_SECONDS)
         for client in (self._client, self._peer_client):
             client.close()
             await client.wait_closed()

@@ -31,13 +31,13 @@ class WatchDriver:
         self.progress_seconds: Final = histogram(
             "etcd_debugging_server_watch_send_loop_progress_duration_seconds"
         )
-        hub.on_unsynced = self._begin
+        hub.on_unsynced = self._start_catch_up
 
     def tick(self, now: float) -> None:
         """Queue the progress notifications that are due; each may be late by up to one tick."""
         events = self._hub.memory.watch_events
         if events.used > events.limit and not events.is_full:
-            self._begin()  # no event announces that other pools have made room
+            self._start_catch_up()  # no event announces that other pools have made room
         if not self._is_due(now):
             return
         began = time.perf_counter()
@@ -60,10 +60,10 @@ class WatchDriver:
         """Stop all slices, because the store is about to be closed."""
         self._stopped = True
 
-    def _begin(self) -> None:
+    def _start_catch_up(self) -> None:
         self._lane.later(self, self._catch_up_step)
 
     def _catch_up(self) -> None:
         self._lane.spend()  # a slice is as long as the share
         if not self._stopped and self._hub.catch_up.step():
-            self._begin()
+            self._start_catch_up()

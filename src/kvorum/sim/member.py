@@ -136,7 +136,7 @@ class SimulatedMember:
         process, machine = self._boot()
         bootstrap = Bootstrap(self.config, silent_log(), clock=process.time, machine=machine)
         try:
-            parts = bootstrap.begin(self.joined)
+            parts = bootstrap.open(self.joined)
         except START_ERRORS as error:
             self._could_not_start(error)
             return
@@ -184,9 +184,9 @@ class SimulatedMember:
         cluster.observer(self, None)
         cluster.raft_checker.started(self, is_durable)
         process.create_task(self._publish(self.running))  # first: a real member proposes before it applies
-        self._begin(self.running)
+        self._start_services(self.running)
 
-    def _begin(self, running: Running) -> None:
+    def _start_services(self, running: Running) -> None:
         running.driver.start()
         running.peers.start()
 

@@ -133,7 +133,7 @@ class StreamPeers:
         self.maintenance.stop()
         self._v2_tree.stop()
         await self.transport.stop()
-        await self.http.shutdown(0)
+        await self.http.stop(0)
 
 
 @final

@@ -167,5 +167,5 @@ def test_a_shutdown_does_not_wait_for_a_long_poll(start, waiting):
     server, client = start()
     answer = client.begin("GET", "/wait")
     server.wait_until(lambda: bool(waiting))
-    server.thread.run(server.http.shutdown(3600))
+    server.thread.run(server.http.stop(3600))
     assert not client.finish(answer).is_complete

@@ -131,7 +131,7 @@ class FakeMember:
         await self.transport.stop()
         for writer in self._raw:
             writer.transport.abort()
-        await self._listener.shutdown(1.0)
+        await self._listener.stop(1.0)
 
     async def until(self, holds: Callable[[], bool]) -> None:
         """Wait until a condition holds. It is checked after every call and every line of the log."""

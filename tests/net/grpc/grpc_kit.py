@@ -211,7 +211,7 @@ class Running:
     def close(self) -> None:
         async def end() -> None:
             self._listener.close()
-            await self.server.shutdown(0.0)
+            await self.server.stop(0.0)
             await self._listener.wait_closed()
             await self.loop.shutdown_default_executor()
 

@@ -255,7 +255,7 @@ def test_shutdown_waits_for_calls() -> None:
 
         answers = stream(messages(), timeout=SECONDS)
         assert next(answers) == b"one"
-        closing = threading.Thread(target=lambda: server.do(server.server.shutdown(SECONDS)))
+        closing = threading.Thread(target=lambda: server.do(server.server.stop(SECONDS)))
         closing.start()
         go_on.set()
         assert list(answers) == [b"two"]
@@ -268,7 +268,7 @@ def test_two_shutdowns_at_once_both_end() -> None:
     """A removed member closes its client ports, and may begin to stop at the same moment."""
 
     async def both() -> None:
-        await asyncio.gather(server.server.shutdown(0), server.server.shutdown(0))
+        await asyncio.gather(server.server.stop(0), server.server.stop(0))
 
     with running() as server, channel(server) as client:
         pending = unary(client, "Never").future(b"")
@@ -281,7 +281,7 @@ def test_shutdown_cancels_calls_after_the_grace_period() -> None:
     with running() as server, channel(server) as client:
         pending = unary(client, "Never").future(b"")
         assert server.service.started.wait(SECONDS)
-        server.do(server.server.shutdown(0.05))
+        server.do(server.server.stop(0.05))
         assert not server.server.connections
         assert server.service.cancelled.is_set()
         error: Any = pending.exception(SECONDS)

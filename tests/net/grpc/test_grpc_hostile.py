@@ -493,7 +493,7 @@ def test_a_shutdown_does_not_reset_a_connection_with_unread_requests(
         ping = frame(frames.PING, 0, 0, bytes(8))
         calls = [bare.call(number, "/test.Svc/Sum", bytes(15000)) for number in range(1, 181, 2)]
         bare.send(b"".join(calls) + ping)
-        stopping = asyncio.run_coroutine_threadsafe(server.server.shutdown(SECONDS), server.loop)
+        stopping = asyncio.run_coroutine_threadsafe(server.server.stop(SECONDS), server.loop)
         while bare.socket.recv(1 << 16):
             pass  # a reset raises ConnectionResetError
         stopping.result(SECONDS)

@@ -295,7 +295,7 @@ def test_goaway_when_the_server_shuts_down(monkeypatch: pytest.MonkeyPatch) -> N
         ping_ack = frames.frame(frames.SETTINGS, frames.ACK, 0)
         bare.sendall(frames.CLIENT_PREFACE + frames.settings_frame({}))
         bare.recv(9)
-        closing = threading.Thread(target=lambda: server.do(server.server.shutdown(SECONDS)))
+        closing = threading.Thread(target=lambda: server.do(server.server.stop(SECONDS)))
         closing.start()
         received = b""
         while b"drained?" not in received:

@@ -156,6 +156,6 @@ def serving(
         try:
             yield Serving(thread, http, grpc_server, listener, urls, log)
         finally:
-            thread.run(listener.shutdown(0.2))
+            thread.run(listener.stop(0.2))
     finally:
         thread.stop()

@@ -473,7 +473,7 @@ def test_a_handler_that_is_cancelled_before_it_begins_is_closed(handlers: Handle
 
     def cancelled_at_once(request: HttpRequest) -> Coroutine[None, None, HttpResponse]:
         (connection,) = running.http.connections
-        asyncio.get_running_loop().call_soon(connection.begin_shutdown)  # before the task's first step
+        asyncio.get_running_loop().call_soon(connection.stop_gracefully)  # before the task's first step
         coroutines.append(handlers.forever(request))
         return coroutines[0]
 
@@ -541,7 +541,7 @@ def test_shutdown_lets_answers_finish_and_ends_long_polls(handlers: Handlers) ->
         server.wait_until(lambda: handlers.started == 2 and len(server.http.connections) == 3)
 
         async def shut_down() -> None:
-            stopping = asyncio.ensure_future(server.listener.shutdown(10))
+            stopping = asyncio.ensure_future(server.listener.stop(10))
             await asyncio.sleep(0)
             asyncio.get_running_loop().call_later(0.05, release.set)
             await stopping

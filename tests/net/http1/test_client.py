@@ -70,7 +70,7 @@ async def serving(url: str = "http://127.0.0.1:0", **options) -> AsyncIterator[t
     try:
         yield bound, http
     finally:
-        await listener.shutdown(0.1)
+        await listener.stop(0.1)
 
 
 @asynccontextmanager

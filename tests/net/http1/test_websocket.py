@@ -144,6 +144,6 @@ def test_a_client_that_reads_nothing_is_dropped_if_memory_is_short(server: Servi
 def test_a_client_that_does_not_answer_a_close_frame_is_dropped(server: Serving) -> None:
     with opened(server) as client:
         (connection,) = server.http.connections
-        server.thread.call(connection.begin_shutdown)
+        server.thread.call(connection.stop_gracefully)
         assert read_all(client) == b"\x88\x02" + struct.pack("!H", 1001)
         server.wait_until(lambda: not server.http.connections)

@@ -192,14 +192,14 @@ def test_a_start_leaves_out_the_applied_entries_that_exceed_the_budget(tmp_path,
         for number in range(10):
             client.put(b"key", bytes([number]) * 300_000)
     limit_pool(monkeypatch, "raft_log", 700_000)
-    first_indexes, begin = [], Bootstrap.begin
+    first_indexes, open_files = [], Bootstrap.open
 
     def observed(*arguments):
-        parts = begin(*arguments)
+        parts = open_files(*arguments)
         first_indexes.append(parts.raft.first_index)
         return parts
 
-    monkeypatch.setattr(Bootstrap, "begin", observed)
+    monkeypatch.setattr(Bootstrap, "open", observed)
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
         assert first_indexes[0] > 7
         assert client.get(b"key") == bytes([9]) * 300_000

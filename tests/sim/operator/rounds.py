@@ -114,7 +114,7 @@ class Rounds:
     def _found_as_etcd(self, host: StormMember) -> None:
         disk, dice = host.machine.disk, host.machine.dice
         machine = Machine(disk, SEGMENT_BYTES, dice.randrange, lambda raft: raft, host.machine.database.sync)
-        Bootstrap(host.config, silent_log(), clock=self._cluster.loop.time, machine=machine).begin(
+        Bootstrap(host.config, silent_log(), clock=self._cluster.loop.time, machine=machine).open(
             None
         ).close()
 

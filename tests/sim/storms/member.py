@@ -105,7 +105,7 @@ class StormMember(SimulatedMember):
         try:
             if self._may_exit:
                 self.joined = None if bootstrap.has_data else cluster.cluster_to_join(self)
-            parts = bootstrap.begin(self.joined)
+            parts = bootstrap.open(self.joined)
         except START_ERRORS as error:
             self._could_not_start(error)
             return
@@ -143,7 +143,7 @@ class StormMember(SimulatedMember):
             options.memory.unapplied.limit, options.memory.raft_log.limit = 1000, 4000
         return replace(options, quota_bytes=profile.quota_bytes, watch_progress_seconds=PROGRESS_SECONDS)
 
-    def _begin(self, running: Running) -> None:
+    def _start_services(self, running: Running) -> None:
         cluster = self._cluster
         hub = running.node.watch_hub
         hub.on_ready = self._streams_ready
@@ -154,7 +154,7 @@ class StormMember(SimulatedMember):
         if self.self_repair is not None:
             cluster.repair_checker.started(self)
             self.self_repair.attach(running)
-        super()._begin(running)
+        super()._start_services(running)
         if self.self_repair is not None:
             self.self_repair.begin(running)
         if isinstance(running.peers, StreamPeers):

@@ -157,7 +157,7 @@ class SimulatedRepair:
         )
         if is_new:
             self._cluster.at_step("bootstrap_before_wal")
-        parts = self._unused = self._bootstrap.begin(joined)
+        parts = self._unused = self._bootstrap.open(joined)
         object.__setattr__(parts, "close", partial(self._close, parts.close))
         return parts
 

@@ -150,7 +150,7 @@ class Scrubber:
             self._tasks.spawn(self._resolve_doubt())
         if self._wrong_parts:
             self._tasks.spawn(self._avoid_leading())
-            self._begin()
+            self._start_scrub()
         self._is_on = self._interval > 0
         if self._is_on:
             self._tasks.spawn(self._follow_schedule())
@@ -164,7 +164,7 @@ class Scrubber:
         while self._running is not None and self._are_files_checked:
             await asyncio.wait([self._running])  # it is a retry, which only compares
         self._are_files_checked = False
-        return await asyncio.shield(self._begin())
+        return await asyncio.shield(self._start_scrub())
 
     async def verify_files(self) -> str:
         """Read all files now. Returns why they may not be a good copy, or an empty text."""
@@ -180,9 +180,9 @@ class Scrubber:
             now = self._now()
             if self._running is None and now >= max(self._due, self._not_before):
                 self._are_files_checked = False
-                self._begin()
+                self._start_scrub()
             elif self._running is None and self._retry_at is not None and now >= self._retry_at:
-                self._begin()
+                self._start_scrub()
             age = now - self._unchecked_since
             is_overdue = age > _OVERDUE_INTERVALS * interval + _OVERDUE_RESERVE_SECONDS
             cause = f"no complete scrub for {age // 3600:.0f} hours"
@@ -236,7 +236,7 @@ class Scrubber:
 
     # --- one scrub ----------------------------------------------------------------------------------------
 
-    def _begin(self) -> asyncio.Task[ScrubResult]:
+    def _start_scrub(self) -> asyncio.Task[ScrubResult]:
         if self._running is None:
             self._running = self._tasks.spawn(self._scrub())
         return self._running
@@ -355,7 +355,7 @@ class Scrubber:
         while self._wrong_parts:
             if replaced_at != node.v2.replaced_at and self._running is None:
                 replaced_at = node.v2.replaced_at
-                self._begin()
+                self._start_scrub()
             if node.position.is_leader:
                 await self._hand_over()
             await pause(node.timers, node.options.election_seconds)

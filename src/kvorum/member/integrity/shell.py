@@ -87,7 +87,7 @@ class ChecksHost:
     client: PeerRequests
     files: FileSystem
     open_files: Callable[[Config, JoinedCluster | None], Awaitable[OpenedFiles]]
-    """Opens or creates the member's files, as ``Bootstrap.begin`` does."""
+    """Opens or creates the member's files, as ``Bootstrap.open`` does."""
     find_members: Callable[[Config], Awaitable[Config]]
     """Checks the flags of an empty member, and returns them with the members from any discovery."""
     new_id: Callable[[], int]

@@ -202,7 +202,7 @@ class Machine:
 
 @final
 class Bootstrap:
-    """Opens a data directory. Call ``begin`` once."""
+    """Opens a data directory. Call ``open`` once."""
 
     def __init__(
         self,
@@ -228,7 +228,7 @@ class Bootstrap:
         """Whether the member has started before. Flags for the first start are ignored then."""
         return segments.exists(str(self._config.wal_path), self._machine.disk)
 
-    def begin(self, joined: JoinedCluster | None = None) -> OpenedFiles:
+    def open(self, joined: JoinedCluster | None = None) -> OpenedFiles:
         """Open or create all files. ``joined`` is the cluster that a member without data joins.
 
         Raises:

@@ -105,7 +105,7 @@ class Opening:
             resolve_cluster.log_ignored(config, self._log)
         if joined is not None and self._backups is not None:
             self._backups.has_joined()
-        parts = self.bootstrap.begin(joined)
+        parts = self.bootstrap.open(joined)
         if config.follows_peers:
             with ExitStack() as on_failure:
                 on_failure.callback(parts.close)

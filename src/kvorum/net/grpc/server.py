@@ -94,12 +94,12 @@ class GrpcServer:
     __call__ = protocol
 
     def drain(self) -> None:
-        """Ask all clients to send new calls elsewhere. ``shutdown`` does that, too."""
+        """Ask all clients to send new calls elsewhere. ``stop`` does that, too."""
         self._stopping = True
         for connection in list(self.connections):
             connection.drain()
 
-    async def shutdown(self, grace_seconds: float) -> None:
+    async def stop(self, grace_seconds: float) -> None:
         """Accept no more calls, give the open ones ``grace_seconds`` to end, then close all connections."""
         self.drain()
         if self.connections:

@@ -206,7 +206,7 @@ class HttpConnection(asyncio.Protocol):
     def current(self) -> HttpRequest | None:
         return self._current.request
 
-    def begin_shutdown(self) -> None:
+    def stop_gracefully(self) -> None:
         """Close the connection after the current answer, or now if it is idle or only a long poll waits."""
         if self._current.request is None or self._current.is_long_poll():
             self._cancel_pending()

@@ -134,11 +134,11 @@ class HttpServer:
             self._date = f"Date: {weekday}, {day.zfill(2)} {month} {year} {clock} GMT\r\n".encode()
         return self._date
 
-    async def shutdown(self, grace_seconds: float) -> None:
+    async def stop(self, grace_seconds: float) -> None:
         """Close idle connections and long polls, and wait up to ``grace_seconds`` for the other answers."""
         self.closing = True
         for connection in list(self.connections):
-            connection.begin_shutdown()
+            connection.stop_gracefully()
         await wait_or_abort(self.connections, self._empty, grace_seconds)
 
     def opened(self, connection: ServedConnection, loop: asyncio.AbstractEventLoop) -> None:

@@ -12,7 +12,7 @@ from kvorum.net.connection_limit import QuietConnection
 class ServedConnection(QuietConnection, Protocol):
     """An open connection: one that reads requests, or a WebSocket that began as a request."""
 
-    def begin_shutdown(self) -> None:
+    def stop_gracefully(self) -> None:
         """Close the connection, after the current answer if there is one."""
 
     def abort(self) -> None:

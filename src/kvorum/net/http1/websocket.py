@@ -210,7 +210,7 @@ class WebSocket(asyncio.Protocol):
 
     # --- what the server calls ------------------------------------------------------------------------------
 
-    def begin_shutdown(self) -> None:
+    def stop_gracefully(self) -> None:
         """Tell the client that the server stops."""
         self._end_conversation()
         self._close(CloseCode.GOING_AWAY)

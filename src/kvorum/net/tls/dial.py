@@ -120,7 +120,7 @@ class ClientHandshake(asyncio.Protocol):
         if transport.is_closing():  # the last write has failed
             raise HandshakeError("EOF")
         transport.resume_reading()  # first, because the session may pause it again
-        TlsTransport(transport, self._channel, {}, lanes().consensus).begin(protocol)
+        TlsTransport(transport, self._channel, {}, lanes().consensus).start(protocol)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)

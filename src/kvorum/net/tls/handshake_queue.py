@@ -636,4 +636,4 @@ class PendingHandshake(asyncio.Protocol):
             known[EXTRA_INFO] = self._certificates[0].common_name
         on_lost = self._queue.tls.admit(transport, self._certificates, self._address.rsplit(":", 1)[0])
         lane = lanes().priority if self._queue.endpoint == "peer" else lanes().input
-        TlsTransport(transport, channel, known, lane, on_lost).begin(self._queue.make_protocol())
+        TlsTransport(transport, channel, known, lane, on_lost).start(self._queue.make_protocol())

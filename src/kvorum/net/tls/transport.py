@@ -47,7 +47,7 @@ class TlsTransport(asyncio.Protocol):
         self._lost = False
         self._failure: Exception | None = None
 
-    def begin(self, protocol: asyncio.Protocol) -> None:
+    def start(self, protocol: asyncio.Protocol) -> None:
         """Start the application protocol, and deliver the bytes that the peer sent after its handshake."""
         self._protocol = protocol
         self._transport.set_protocol(self)
@@ -158,7 +158,7 @@ class TlsTransport(asyncio.Protocol):
         self._protocol = cast("asyncio.Protocol", protocol)
 
     def get_protocol(self) -> asyncio.BaseProtocol:
-        assert self._protocol is not None, "`begin` was called"
+        assert self._protocol is not None, "`start` was called"
         return self._protocol
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:

@@ -206,7 +206,7 @@ class GrpcProxy:
     async def stop(self) -> None:
         """Let running calls finish for a moment, then close."""
         self._expiry.stop()
-        await asyncio.gather(*(one.shutdown(PROXY_GRACE_SECONDS) for one in self._listeners))
+        await asyncio.gather(*(one.stop(PROXY_GRACE_SECONDS) for one in self._listeners))
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.long
 
 def start(root):
     config = load([f"--data-dir={root}"], {}, Logger([]))
-    Bootstrap(config, Logger([]), clock=lambda: 0.0).begin().close()
+    Bootstrap(config, Logger([]), clock=lambda: 0.0).open().close()
 
 
 def seal(root, change):
