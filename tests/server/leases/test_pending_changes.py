@@ -19,7 +19,7 @@ from kvorum.proto.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest
 from kvorum.raft.types import ENTRY_NORMAL
 from kvorum.runtime.callbacks import settle
 from kvorum.server import options
-from kvorum.sim.checkers.entries import request_of
+from kvorum.sim.checkers.responses import request_of
 from kvorum.state.auth.identity import Identity
 from kvorum.state.request_numbers import LEASE_GRANT, LEASE_REVOKE
 from tests.support.simulated import simulate

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from kvorum.base.limits import MAX_COMMIT_BYTES
-from kvorum.sim.platform.database_disk import DatabaseDisk
+from kvorum.sim.platform.machine import DatabaseDisk
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.maintenance.check import check_database

@@ -33,7 +33,7 @@ def check_name(name: str, cluster: Cluster) -> None:
 
 @final
 class ListedPeers:
-    """Call ``begin`` before the member publishes itself, ``settle`` afterwards, and at last ``stop``."""
+    """Call ``start`` before the member publishes itself, ``settle`` afterwards, and at last ``stop``."""
 
     def __init__(self, config: Config, node: Node, exchange: StatusExchange, log: Logger) -> None:
         self._name: Final = config.name

@@ -9,7 +9,6 @@ stream_call.py      streaming calls
 methods.py          the table of methods
 http_stream.py      hands a stream that is not gRPC to the HTTP routes
 keepalive.py        the deadlines for pings, GOAWAY and the close
-unhandled.py        input that waits for its turn
 protocol.py         one connection: transport and timer
 server.py           ``GrpcServer``
 health.py, reflection.py   two standard services

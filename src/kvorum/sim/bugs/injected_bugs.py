@@ -15,7 +15,7 @@ from kvorum.raft.core import Raft
 from kvorum.raft.log import RaftLog
 from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.ready import ReadyLoop
-from kvorum.sim.bugs import bug_patches, storage_patches
+from kvorum.sim.bugs import bug_patches
 from kvorum.sim.bugs.bug import Bug
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.wal.wal import Wal
@@ -153,28 +153,28 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "skip-fsync": Bug(
         "the log counts as durable before it is synced",
-        ((ReadyLoop, "_submit", storage_patches.report_persisted_early),),
+        ((ReadyLoop, "_submit", bug_patches.report_persisted_early),),
         ("persist-before-send", "commit-rule"), 3, CRASHES,
     ),
     "send-before-persist": Bug(
         "votes and acknowledgements are sent before their content is synced",
-        ((ReadyLoop, "_begin_write", storage_patches.send_before_persist),),
+        ((ReadyLoop, "_begin_write", bug_patches.send_before_persist),),
         ("persist-before-send",), 3, CRASHES,
     ),
     "leader-counts-unsynced": Bug(
         "a leader counts its own copy of an entry while that is being written",
-        ((Raft, "maybe_commit", storage_patches.count_unsynced_copy),),
+        ((Raft, "maybe_commit", bug_patches.count_unsynced_copy),),
         ("commit-rule",), 3, SLOW_DISKS,
     ),
     "replaced-during-sync": Bug(
         "a new leader replaces entries during their sync, and that sync counts for the new ones",
-        ((RaftLog, "append", storage_patches.count_replaced_entries),),
+        ((RaftLog, "append", bug_patches.count_replaced_entries),),
         ("commit-rule", "persist-before-send", "recovery"), 10,
         {**CALM, "seconds": 10.0, "fault_seconds": 3.0, "faults": ("overwrite",), "snapshot_count": 9999},
     ),
     "unsynced-restart": Bug(
         "unsynced writes of a killed process count as durable after a restart",
-        ((Wal, "_clear_tail", storage_patches.skip_sync_after_restart),),
+        ((Wal, "_clear_tail", bug_patches.skip_sync_after_restart),),
         ("persist-before-send", "commit-rule"), 10, {**BUSY_CRASHES, "faults": ("kill",)},
     ),
     "forget-consistent-index": Bug(

@@ -25,6 +25,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any, Final, final
 
+from google.protobuf.message import DecodeError
 from google.protobuf.message import Message as ProtobufMessage
 
 from kvorum import errors
@@ -43,10 +44,11 @@ from kvorum.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
+from kvorum.proto.wire import fields
 from kvorum.raft.codec import conf_change_of
 from kvorum.raft.types import CONF_CHANGE_ADD_LEARNER_NODE, ENTRY_CONF_CHANGE, ENTRY_NORMAL, Entry
 from kvorum.server import requests
-from kvorum.sim.checkers.entries import request_of
+from kvorum.server.requests import is_forced_skip
 from kvorum.sim.checkers.model import COMPACTED, FUTURE, Answer, Model
 from kvorum.sim.trace import ViolationError
 from kvorum.state import request_numbers
@@ -348,3 +350,38 @@ def _may_lose_keys(request: ProtobufMessage) -> bool:
 
 def _line(message: object) -> str:
     return " ".join(str(message).split()) or "nothing"
+
+
+def request_of(entry: Entry) -> InternalRaftRequest:
+    """Return the request of an entry. Raises ViolationError if members of etcd may read it differently.
+
+    Go's parser accepts any depth of messages and any bytes in a string, which Python's parser refuses. It
+    refuses a field with the wrong wire type, which Python's parser keeps as an unknown field.
+    """
+    try:
+        request = InternalRaftRequest.FromString(entry.data)
+    except DecodeError, UnicodeDecodeError:
+        request = InternalRaftRequest()
+        _read_fields(request, entry.data)
+        return request
+    if is_forced_skip(entry):  # members of etcd get a snapshot in its place
+        return request
+    size = request.ByteSize()
+    request.DiscardUnknownFields()
+    if request.ByteSize() != size:
+        raise ViolationError("log-format", f"entry {entry.index} has an unknown field or a wrong wire type")
+    return request
+
+
+def _read_fields(message: Any, data: bytes) -> None:
+    """Fill a message field by field. In strings, bytes that are not UTF-8 become escapes."""
+    message.SetInParent()
+    for number, content in fields(data):
+        field = message.DESCRIPTOR.fields_by_number[number]
+        if isinstance(content, int) or field.type == field.TYPE_BYTES:
+            setattr(message, field.name, content)
+        elif field.type == field.TYPE_STRING:
+            setattr(message, field.name, content.decode("utf-8", "backslashreplace"))
+        else:
+            inner = getattr(message, field.name)
+            _read_fields(inner.add() if hasattr(inner, "add") else inner, content)

@@ -2,7 +2,7 @@
 
 The log and the ``.snap`` files are on the disk of ``storage/wal/memdisk.py``, the worst that POSIX allows:
 after a power cut, each sector that was not synced may or may not be there. The database is a real LMDB file
-in a temporary directory. Its unsynced sectors are lost in the same way (``database_disk.py``). A commit and
+in a temporary directory. Its unsynced sectors are lost in the same way (``DatabaseDisk``). A commit and
 each sync can fail.
 
 A process can end in two ways. After a kill, its writes stay in the kernel's cache: the next process reads
@@ -17,7 +17,6 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, final
 
 from kvorum.raft.types import Entry, HardState
-from kvorum.sim.platform.database_disk import DatabaseDisk
 from kvorum.sim.platform.loop import SimulatedLoop
 from kvorum.sim.platform.process import Process
 from kvorum.storage.mvcc.backend import Backend
@@ -34,6 +33,45 @@ STALL_CHECK_SECONDS: Final = 0.25
 WORK_SECONDS: Final = 0.02
 START_OF_TIME: Final = 1.6e9
 """The wall clock at the start of a run, in seconds since 1970."""
+_SECTOR_BYTES: Final = 512
+
+
+@final
+class DatabaseDisk:
+    """The disk under the databases that one process has open.
+
+    A database is a real LMDB file, so this disk cannot hold its writes back. It remembers the file's contents
+    at each sync instead. A power cut then returns some of the sectors that have changed since to them.
+    """
+
+    def __init__(self) -> None:
+        self.fail_at = -1
+        """The number of syncs that still succeed, or -1 for all."""
+        self._synced: Final[dict[int, bytes]] = {}
+
+    def sync(self, handle: int) -> None:
+        """Sync an open file. Raises OSError as ``fail_at`` says."""
+        if self.fail_at == 0:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        self.fail_at = max(self.fail_at - 1, -1)
+        status = os.fstat(handle)
+        self._synced[status.st_ino] = os.pread(handle, status.st_size, 0)
+
+    def cut_power(self, path: str, dice: random.Random) -> None:
+        """Lose each unsynced sector of a closed database, or keep it, at random."""
+        synced = self._synced.get(os.stat(path).st_ino) if os.path.exists(path) else None
+        if synced is None:
+            return
+        lost_share = dice.choice((0.1, 0.5, 1.0))
+        with open(path, "r+b") as file:
+            contents = bytearray(file.read())
+            for at in range(0, len(contents), _SECTOR_BYTES):
+                if dice.random() < lost_share:
+                    contents[at : at + _SECTOR_BYTES] = synced[at : at + _SECTOR_BYTES] or bytes(
+                        _SECTOR_BYTES
+                    )
+            file.seek(0)
+            file.write(contents)
 
 
 class SimulatedMachine:

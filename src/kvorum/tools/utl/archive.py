@@ -19,11 +19,12 @@ from kvorum.features.archive.encryption import Identities
 from kvorum.features.archive.errors import ArchiveError
 from kvorum.features.archive.names import Position, cluster_of
 from kvorum.features.archive.restore import moments, replay
+from kvorum.features.archive.restore.drill import Comparison, Drill, drill
 from kvorum.features.archive.restore.verify import Verified, verify
 from kvorum.member.migrate import old_members
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.system.file_sync import sync_file, sync_path
-from kvorum.server.checks.state_hash import hash_state
+from kvorum.server.checks.state_hash import V2_KEYS, hash_state
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
@@ -33,7 +34,6 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.export_bbolt import export
 from kvorum.tools.cli.terminal import ProgressLine, coloured
 from kvorum.tools.utl.backup import warn
-from kvorum.tools.utl.drill import run_drill
 
 
 def open_timelines(
@@ -77,8 +77,8 @@ def print_check(
     is_well = not any(each.problems for each in checked)
     if as_json:
         found = [timeline_json(each.intact, each.problems) | _encryption_json(each) for each in checked]
-        for fields, drill in zip(found, drills.values(), strict=False):
-            fields["restore"] = drill.as_json
+        for fields, report in zip(found, drills.values(), strict=False):
+            fields["restore"] = report.as_json
         print(json.dumps({"histories": found}))
         return is_well
     for each in checked:
@@ -271,3 +271,75 @@ def _keys(store: Store, key: bytes, end: bytes) -> Iterator[KeyValue]:
     with store.read().scan(key, end) as scan:
         while not scan.done:
             yield from map(KeyValue.FromString, scan.read())
+
+
+class DrillReport(NamedTuple):
+    """What is printed about a drill. It has passed if there are no problems."""
+
+    lines: list[str]
+    problems: list[str]
+    as_json: dict[str, object] | None
+
+
+def run_drill(timeline: ArchivedTimeline) -> DrillReport:
+    """Restore a timeline and check the result. A restore that no hash confirms does not pass."""
+    if not timeline.spans:
+        return DrillReport([], ["the restore failed: there is no full snapshot"], None)
+    try:
+        done = drill(timeline, ProgressLine, warn)
+    except ArchiveError as error:
+        return DrillReport([], [f"the restore failed: {error}"], None)
+    start, compared = done.snapshot.position, done.comparison
+    lines = [
+        f"restored revision {done.restored.revision} in {done.seconds:.1f} s, from the snapshot of revision"
+        f" {start.revision} and {done.restored.entry - start.mark.entry} later log entries"
+    ]
+    problems = []
+    if compared is None:
+        problems.append(
+            "the result was not checked: the cluster has recorded no hash of these revisions. Members of"
+            " earlier releases record none"
+        )
+    elif compared.different:
+        problems.append(f"the restored {_listed(compared.different)} differ from {_hash_text(compared)}")
+    else:
+        lines += [f"the {_listed(compared.equal)} match {_hash_text(compared)}", *_unchecked(done, compared)]
+    return DrillReport(lines, problems, _as_json(done))
+
+
+def _unchecked(done: Drill, compared: Comparison) -> list[str]:
+    lines = []
+    if compared.position.mark != done.span.end.mark:
+        lines.append(f"no hash covers the later changes yet, up to {done.span.end}")
+    if done.snapshot != done.span.snapshots[-1]:
+        lines.append(f"no hash covers the newest snapshot yet, of {done.span.snapshots[-1].position}")
+    if V2_KEYS not in compared.equal:
+        lines.append("the hash does not cover v2 keys, because that member had missed v2 writes")
+    return lines
+
+
+def _hash_text(compared: Comparison) -> str:
+    return f"the hash that member {compared.member} recorded for {compared.position}"
+
+
+def _listed(parts: list[str]) -> str:
+    return " and ".join(filter(None, (", ".join(parts[:-1]), parts[-1])))
+
+
+def _as_json(done: Drill) -> dict[str, object]:
+    compared = done.comparison
+    return {
+        "revision": done.restored.revision,
+        "time": time_text(done.restored.time_ms),
+        "seconds": round(done.seconds, 3),
+        "snapshot_revision": done.snapshot.position.revision,
+        "hash": compared
+        and {
+            "revision": compared.position.revision,
+            "time": time_text(compared.position.time_ms),
+            "member": compared.member,
+            "equal": compared.equal,
+            "different": compared.different,
+            "covers_last_change": compared.position.mark == done.span.end.mark,
+        },
+    }
