@@ -12,7 +12,7 @@ from typing import Final, final
 
 from kvorum.base.urls import Url
 from kvorum.config.settings import Config
-from kvorum.member.start.files import make_private
+from kvorum.member.start.directories import make_private
 from kvorum.net.sockets import ListenError
 from kvorum.net.tls.dial import ClientTls
 from kvorum.net.tls.files import readable_by_others, unusable_certificates

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from kvorum.member.start.files import warn_if_on_nfs
+from kvorum.member.start.directories import warn_if_on_nfs
 from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import Logger
 

@@ -26,8 +26,9 @@ from kvorum.tools.ctl.commands.txn import parse_compare, parse_operation
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.line_words import split_words
 from kvorum.tools.ctl.response_format import to_plain
-from kvorum.tools.ctl.session import Session, StandardStreams
+from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import Settings
+from kvorum.tools.ctl.streams import StandardStreams
 from tests.tools.ctl.conftest import Run
 
 pytestmark = pytest.mark.long

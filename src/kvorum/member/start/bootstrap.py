@@ -26,7 +26,7 @@ from kvorum.cluster.peer.gate import PeerGate
 from kvorum.config.settings import Config
 from kvorum.member.migrate.member_folders import MemberFolders
 from kvorum.member.start.catch_up_check import expect_members, is_joining
-from kvorum.member.start.files import make_private, warn_if_on_nfs
+from kvorum.member.start.directories import make_private, warn_if_on_nfs
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import decode_conf_state
 from kvorum.raft.config import RaftConfig

@@ -16,7 +16,7 @@ from kvorum.member.integrity.shell import ChecksHost, IntegrityChecks
 from kvorum.member.integrity.waiting import Waiting
 from kvorum.member.migrate import import_etcd_member
 from kvorum.member.start.bootstrap import Bootstrap, JoinedCluster, OpenedFiles
-from kvorum.member.start.files import make_private
+from kvorum.member.start.directories import make_private
 from kvorum.member.start.joining import find_members
 from kvorum.member.start.leftovers import check_leftovers
 from kvorum.member.start.starting_member import StartingMember

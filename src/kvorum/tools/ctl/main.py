@@ -10,8 +10,9 @@ from kvorum.tools.cli.arguments import ParsedCommand, add_environment
 from kvorum.tools.cli.tool import Command, Tool, say
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.examples import DETAILS, EXAMPLES
-from kvorum.tools.ctl.session import Session, StandardStreams
+from kvorum.tools.ctl.session import Session
 from kvorum.tools.ctl.settings import GLOBAL_NAMES, NAMES, Settings, global_options, settings_of
+from kvorum.tools.ctl.streams import StandardStreams
 from kvorum.tools.ctl.table import COMMANDS, GROUPS
 lazy from kvorum.telemetry.log_outputs import FdOutput
 lazy from kvorum.telemetry.logging import Logger

@@ -18,7 +18,7 @@ from kvorum.tools.cli.errors import EXIT_BAD_FEATURE, CtlError
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.ctl import response_format
 from kvorum.tools.ctl.response_format import enum_name, to_plain
-from kvorum.tools.ctl.session import StandardStreams
+from kvorum.tools.ctl.streams import StandardStreams
 lazy from kvorum.base.go_json import json_text
 
 
