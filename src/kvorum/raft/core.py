@@ -159,26 +159,26 @@ class Raft:
         self.vote = hard_state.vote if self.term == hard_state.term else NONE
         self.role = FOLLOWER
         self.lead = NONE
-        self.lead_transferee = NONE
+        self.lead_transferee = NONE  # while it is set, proposals are dropped so that it can catch up
         self.config = Configuration()
         self.is_sole_voter = False
         self.may_campaign: Callable[[], bool] = lambda: True
         self.progress: dict[int, Progress] = {}
-        self._others: list[int] = []
-        self.votes: dict[int, bool] = {}
-        self.self_votes: list[Message] = []
+        self._others: list[int] = []  # the keys of ``progress``, without this member
+        self.votes: dict[int, bool] = {}  # each member's first response in this election or pre-vote
+        self.self_votes: list[Message] = []  # ``persisted`` gets them back once the vote is on disk
         self.messages: list[Message] = []
         self.messages_after_persist: list[Message] = []
         self.read_states: list[ReadState] = []
         self.reads = PendingReads()
-        self.reads_unsent = False
-        self._awaiting_commit: list[Message] = []
-        self.pending_conf_index = 0
-        self._known_conf_index = 0
-        self.uncommitted_size = 0
-        self.election_elapsed = 0
+        self.reads_unsent = False  # whether a pending read has not been in a heartbeat yet
+        self._awaiting_commit: list[Message] = []  # reads that came before the term's first commit
+        self.pending_conf_index = 0  # a leader accepts no membership change until this entry is applied
+        self._known_conf_index = 0  # ``config`` includes the changes up to here, even if not applied
+        self.uncommitted_size = 0  # bytes proposed in this term and not yet returned as committed
+        self.election_elapsed = 0  # ticks since the leader's last message; a leader times quorum checks
         self.heartbeat_elapsed = 0
-        self.randomized_election_timeout = 0
+        self.randomized_election_timeout = 0  # ticks; drawn again by ``_reset``, so that split votes end
         self._switch_to_config(confchange.restore(conf))
         self._become_follower(self.term, NONE)
 

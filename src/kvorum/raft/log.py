@@ -107,7 +107,10 @@ class RaftLog:
         self.committed = committed
         self.applied = self.applying = applied
         self.pending_snapshot: Snapshot | None = None
+        """The leader's snapshot until it is on disk. Meanwhile nothing is durable or applied."""
         self._snapshot_given = False
+        """Whether the Write in progress has ``pending_snapshot``. A newer snapshot clears it, so that the end
+        of that Write does not count for the newer one."""
         self.lost_end = NOTHING_LOST
         """Index of the last entry known to be lost, after the term of the leader that relies on it
         (``validity.py``). It never decreases, so a late message cannot hide the loss."""

@@ -111,6 +111,15 @@ class ApplyQueue:
         self.stop()
 
     def _apply_waiting(self) -> None:
+        """Apply entries until none is left, one turns out to be long, or the rest must be deferred.
+
+        Entries are deferred while background jobs or syncs need the store, while a revision is still being
+        delivered to its watchers, and when the lane's time is over. The last reason counts only after one
+        entry, so that each turn makes progress.
+
+        The store's position is set before an entry is applied, because a commit must hold both or neither.
+        ``position.applied_index`` follows afterwards, because linearizable reads wait for it.
+        """
         position, waiting = self._position, self._waiting
         store, applier, proposals = self._store, self._applier, self._proposals
         position.term = self._raft.term

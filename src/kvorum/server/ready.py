@@ -183,7 +183,13 @@ class LogOnDisk:
 class ReadyLoop:
     """Drives Raft and the disk by the rules above.
 
-    Invariant: while the log is being written (``_is_writing``), no other write begins.
+    Invariants:
+
+    - While the log is being written (``_is_writing``), no other write begins. A write with a received
+      snapshot begins with its ``.snap`` file, so it can be in progress while the writer is idle.
+    - Rounds do not nest (``_is_in_round``), and at most one sync of the database runs.
+    - ``has_failed`` implies ``_stopped``. A stopped loop sends and applies nothing, but still writes the rest
+      of the log. A failed one does not even do that, because its state may be wrong.
     """
 
     def __init__(
@@ -223,11 +229,13 @@ class ReadyLoop:
         self._stopped = False
         self.has_failed = False
         self._gather_until = 0.0
+        """Until when new proposals wait for others, so that they share one append (``_gathers``)."""
         self._has_gather_timer = False
         self._is_writing = False
         self._snap_file_started_at: float | None = None
         self._database_sync_started_at: float | None = None
         self._idle: Callable[[], None] | None = None
+        """The callback of ``stop``, until it is called."""
         self._markers: Final[deque[tuple[WalSnapshot, Callable[[], None]]]] = deque()
         database.defer(self.schedule_round)
 

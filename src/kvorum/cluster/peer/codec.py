@@ -263,7 +263,12 @@ class MsgAppDecoder:
     """Decodes a ``msgapp`` stream.
 
     ``_awaited`` is the number of missing entries in a piece of kind 1, or -1 between pieces. The entries
-    received so far are in ``_entries``, so that a long piece is not parsed twice.
+    received so far are in ``_entries``, so that a long piece is not parsed twice. At 0, only the piece's
+    commit index is missing.
+
+    Such a piece has neither term nor index. It continues the append before it, whose end is in ``_term`` and
+    ``_index``, so a decoder serves only one connection. ``_size`` adds up the entries of the piece, because
+    the limit applies to the whole message.
     """
 
     __slots__ = ("_awaited", "_commit_at", "_entries", "_held", "_index", "_limit", "_local", "_remote",

@@ -61,7 +61,9 @@ class LeaseRequests[T]:
         self._places = FairLock(LEASE_REQUESTS_TO_LEADER)
         self._queue: OrderedDict[Answered[T], list[int]] = OrderedDict()
         self._batch: list[tuple[Answered[T], list[int]]] = []
+        """The requests under way. Later ones must not join them: their confirmation may have begun."""
         self._task: asyncio.Task[None] | None = None
+        """Sends the batches. It exists while a request is queued or under way, and answers all at its end."""
 
     def answer_now(self, lease_ids: list[int], sender: Sender = NO_SENDER) -> Results[T]:
         """Return the results if this member is the leader and need not wait for a majority."""

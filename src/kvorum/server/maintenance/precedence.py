@@ -92,6 +92,7 @@ class Precedence:
         self._finished = store.compactions.finished_revision
         """The compaction before the one that the next four fields describe."""
         self._urgent_bytes = 0
+        """The use of the quota at which the compaction becomes urgent, or 0 until the use is measured."""
         self._urgent_since = inf
         self._give_way_at = inf
         self._sizes: Final[deque[tuple[float, int]]] = deque()
@@ -192,7 +193,11 @@ class Precedence:
             self._give_way_in(GRACE_SECONDS)
 
     def after_slice(self) -> None:
-        """Apply the rule after a slice of a compaction, also if that could do nothing."""
+        """Apply the rule after a slice of a compaction, also if that could do nothing.
+
+        A hold delays only the compactions after its revision. So a job hurries as soon as any of them is
+        requested, but gives way only if it blocks the oldest unfinished one: nothing else frees space sooner.
+        """
         store, backend, quota = self._store, self._store.backend, self._quota_bytes
         if self._finished != store.compactions.finished_revision or not store.compactions.is_pending:
             self._finished = store.compactions.finished_revision
@@ -201,7 +206,7 @@ class Precedence:
             self._sizes.clear()
         if not store.compactions.is_pending or store.compactions.fault:
             return
-        if 0 < quota < 2 * backend.size:
+        if 0 < quota < 2 * backend.size:  # a smaller file cannot be near the quota
             self._note_use(backend.quota_used_bytes)
         now = self._timers.time()
         is_overdue = now >= self._give_way_at

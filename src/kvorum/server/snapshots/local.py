@@ -191,7 +191,12 @@ class Snapshots:
         self._dropped_to = index
 
     def after_apply(self, applied_index: int) -> None:
-        """Take a snapshot or truncate the log in memory, if one is due after applying ``applied_index``."""
+        """Take a snapshot or truncate the log in memory, if one is due after applying ``applied_index``.
+
+        A snapshot normally truncates the log in memory. Three cases cannot wait for it: no member may get a
+        dropped entry (``drop_log``), a lone member has no follower to keep entries for, and a follower may
+        receive entries faster than it saves its snapshot. One snapshot is saved at a time.
+        """
         is_large = self.new_bytes >= self._half_bytes and applied_index > self._index
         if self._dropped_to > self._truncated_to or (
             (is_large or applied_index - self._truncated_to >= LONE_MEMBER_LOG_ENTRIES) and self.is_alone()

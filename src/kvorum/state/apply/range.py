@@ -223,7 +223,12 @@ def find_in_steps(view: Readable, r: RangeOp, take: Take) -> Steps[tuple[int, in
 
 
 def _find_in(scan: Scan, r: RangeOp, limit: int, page: _Page) -> Steps[int]:
-    """Read a range. Returns the number of its keys."""
+    """Read a range by the cheapest way that its order allows. Returns the number of its keys.
+
+    In the order of keys, the read ends with the page. Bounds, and orders by revision or version, need only
+    the index to choose the keys. An order by value must read the values, and keeps just the best ones if they
+    fit into memory. The count ignores limit and bounds, so a read that may end early counts first.
+    """
     count = -1
     if limit or r.count_only or scan.main == scan.current:
         count = yield from scan.count()

@@ -114,7 +114,7 @@ class TxnRun:
         self._undecided: Final[list[KvOp]] = [request]
         """What ``decide`` has yet to look at, the next one last."""
         self._compared = 0
-        """The compares of the next transaction that hold."""
+        """The compares of the next transaction that hold, or -1 once one has failed."""
         self._written: set[bytes] | None = set() if request.writes > 1 else None
         self._unreadable: type[errors.KnownError] | None = None
         self._chosen: Final[list[KvOp]] = []
@@ -172,7 +172,12 @@ class TxnRun:
         return True
 
     def _compare(self, transaction: TxnOp) -> None:
-        """Evaluate compares until the branch is known. At a pause, the transaction stays undecided."""
+        """Evaluate compares until the branch is known. At a pause, the transaction stays undecided.
+
+        All compares, also nested ones, are evaluated before anything is written, as in etcd. The chosen
+        branches become one flat list, in which markers enclose each nested transaction. So any depth runs
+        without recursion, and can pause between two operations.
+        """
         view = self._view
         while 0 <= self._compared < len(transaction.compares):
             compare = transaction.compares[self._compared]

@@ -51,7 +51,12 @@ def _unpacked(revisions: bytearray, start: int, count: int) -> list[bytes]:
 def _round(
     scan: Scan, revisions: bytearray, offset: int, descending: bool, groups: list[_Group]
 ) -> Steps[None]:
-    """Sort revisions by the slices of their values at ``offset``, and append them to ``groups``."""
+    """Sort revisions by the slices of their values at ``offset``, and append them to ``groups``.
+
+    Equal slices that are shorter than ``width`` end their values, so those values are equal, and sorted.
+    Equal slices of the full width need another round. It begins at least ``width`` bytes later, so the rounds
+    end. ``common`` is a prefix of all values from ``offset`` on, though not always the longest one.
+    """
     width = max(_LEAST_SLICE_BYTES, SORTED_BYTES * REVISION_BYTES // len(revisions))
     sorter: Sorter[bytes] = Sorter(_slice_of, descending, 0)
     common: bytes | None = None

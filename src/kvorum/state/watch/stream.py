@@ -126,6 +126,7 @@ class WatchStream:
         end = request.range_end
         watch_id = request.watch_id
         start_revision = request.start_revision
+        # Whatever can refuse the request comes before the watch is counted, so a refusal undoes nothing.
         if start_revision < 0:
             return self.refuse(errors.ERR_COMPACTED.message)
         if end and end != b"\0" and key >= end:
@@ -166,6 +167,7 @@ class WatchStream:
         if request.progress_notify:
             self.reporting[watcher.id_field] = watcher
             hub.progress.add(self, now)
+        # The client learns the ID from this response, so it must be queued before the first event.
         self.push(response.created(hub.header(hub.revision), watch_id))
         hub.start(watcher)
         return watch_id

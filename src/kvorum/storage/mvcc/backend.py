@@ -230,6 +230,9 @@ def _may_have_record(path: str) -> bool:
 class Backend:
     """The LMDB environment, its open write transaction, and its tables.
 
+    ``pending`` and ``pending_bytes`` count the changes of the open transaction. ``must_grow`` says that the
+    map is too small. It can grow only between two transactions, with all commits synced, so entries wait.
+
     Args:
         path: the database file; its directory must exist. A lock file is created beside it.
         clock: monotonic seconds.

@@ -267,7 +267,11 @@ class WatcherHub:
         self.notify_at(key, event, False)
 
     def notify_at(self, path: str, event: V2Event, deleted: bool) -> None:
-        """Add an event to the watchers of ``path``. ``deleted``: the event has deleted ``path``, too."""
+        """Add an event to the watchers of ``path``. ``deleted``: the event has deleted ``path``, too.
+
+        A watcher that is no stream ends with its first event. A stream whose queue is full is ended, because
+        its client would not notice a skipped event.
+        """
         at_path = self._watchers.get(path)
         if at_path is None:
             return

@@ -90,6 +90,14 @@ class SegmentDecoder:
         return self._advance()
 
     def _advance(self) -> bool:
+        """Read one frame: a length field of 8 bytes, the record, and padding to a multiple of 8.
+
+        The field's top byte repeats the padding, which follows from the length, so a mismatch shows damage.
+        Each CRC continues the one before it, and a segment begins with the last CRC of its predecessor. So a
+        lost record or segment is noticed even if all others are intact.
+
+        The position and the CRC change only after all checks, so that ``advance`` can try the frame again.
+        """
         segment = self.segment
         at = self.offset
         if at + 8 > segment.size:

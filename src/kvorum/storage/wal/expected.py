@@ -57,6 +57,7 @@ class Expected(NamedTuple):
 
     def check(self, reader: LogReader, tail: Segment, size: int, is_torn: bool) -> None:
         """Raise CorruptWalError if the log that was read, whose last segment has ``size`` bytes, has less."""
+        # A torn write leaves the preallocated size, so a shorter file has lost its end in another way.
         if is_torn and size < self.segment_bytes:
             raise CorruptWalError(tail.path, reader.offset, f"a truncation to {size} bytes has cut a record")
         if self.lacks_database and not is_torn and reader.last_index and hides_end(size, reader.offset):
@@ -65,10 +66,11 @@ class Expected(NamedTuple):
         if self.is_preallocated and reader.offset == size < self.segment_bytes:
             reason = "a truncation has removed the preallocated space, and any records, after the last record"
             raise CorruptWalError(tail.path, reader.offset, reason)
+        # A full segment is sealed only after its successor is durable.
         if not is_torn and 0 < self.segment_bytes <= reader.offset == size - SEAL_BYTES:
             raise _missing(tail.sequence + 1, tail, reader.offset)
         if reader.metadata != self.end.metadata:
-            return
+            return  # no position was recorded, or it is that of another member's log
         if tail.sequence < self.end.sequence:
             raise _missing(self.end.sequence, tail, reader.offset)
         if tail.sequence == self.end.sequence and reader.offset < self.end.offset:

@@ -78,7 +78,12 @@ _DEFERRED: Final = Batch(b"", 0, False)
 
 @final
 class Wal:
-    """A log on disk. Created by :meth:`create`, :meth:`open` or :meth:`open_for_read`."""
+    """A log on disk. Created by :meth:`create`, :meth:`open` or :meth:`open_for_read`.
+
+    Most fields need no lock, because they belong to one half of the work. ``prepare`` owns the log as it will
+    be: ``_state``, ``_crc``, ``_offset``, ``_last_index`` and ``_deferred``. The thread that writes owns the
+    log as it is: ``_written``, ``_next_segment`` and ``bytes_written``. Both use ``_segments``.
+    """
 
     __slots__ = (
         "_clock",
@@ -138,12 +143,12 @@ class Wal:
         """Where the data in the newest segment ends. ``_offset`` also counts the prepared batches."""
         self._last_index = start.index
         self._deferred: list[bytes] = []
+        """Records that ``_crc`` already covers, so the next batch must begin with them."""
         self._deferred_bytes = 0
         self._next_segment: Segment | None = None
         self._temporary_count = 0
-        self._lock: Final = (
-            threading.Lock()
-        )  # guards _segments between a cut and release_to; never held over a sync
+        self._lock: Final = threading.Lock()
+        """Guards ``_segments`` between a cut and ``release_to``. It is never held over a sync."""
 
     # --- opening --------------------------------------------------------------------------------------------
 
