@@ -382,7 +382,7 @@ def test_members_of_etcd_are_compared(form, scrub):
     client = cluster.client(etcd)
     results = {one["endpoint"]: one for one in scrub(member, "--cluster")}
     assert (results[member.url]["result"], results[member.url]["equal_members"]) == ("intact", 2)
-    assert "it runs etcd or an older release" in results[etcd.url]["failures"][0]
+    assert "it runs etcd, which has no scrubber" in results[etcd.url]["failures"][0]
     client.compact(client.put(b"last", b"").header.revision, physical=True)
     assert scrub(member)[0]["result"] == "intact"
     cluster.client(member).compact(client.delete(b"last").header.revision, physical=True)
