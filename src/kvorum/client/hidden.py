@@ -18,8 +18,6 @@ _SECRET_FIELDS: Final = ("password", "hashedPassword", "token")
 
 @final
 class HiddenText(str):
-    """Text that is or contains a secret."""
-
     __slots__ = ()
 
     def __repr__(self) -> str:

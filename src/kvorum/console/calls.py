@@ -148,7 +148,6 @@ class CallArguments:
         return self._fields.get(name) is not None
 
     def data(self, name: str, default: bytes | None = None) -> bytes:
-        """Return a field with bytes."""
         if default is not None and name not in self._fields:
             return default
         return self._encoded(name, "latin-1")
@@ -160,7 +159,6 @@ class CallArguments:
         return key
 
     def text(self, name: str) -> str:
-        """Return a field with text."""
         return self._encoded(name, "utf-8").decode()
 
     def revision(self, name: str, default: int | None = None) -> int:
@@ -171,7 +169,6 @@ class CallArguments:
         return found
 
     def number(self, name: str, least: int, most: int) -> int:
-        """Return a field with an integer."""
         found = self._fields.get(name)
         if type(found) is not int or not least <= found <= most:
             raise ConsoleError("invalid", f"{name} is not a number from {least} to {most}")
@@ -185,7 +182,6 @@ class CallArguments:
         return found
 
     def choice[Choice: str](self, name: str, choices: Collection[Choice]) -> Choice:
-        """Return a field with one of several words."""
         for choice in choices:
             if self._fields.get(name) == choice:
                 return choice
@@ -200,7 +196,6 @@ class CallArguments:
         raise ConsoleError("invalid", f"{name} is not a hexadecimal ID")
 
     def objects(self, name: str, most: int) -> list[CallArguments]:
-        """Return a field with a list of objects."""
         found = self._fields.get(name)
         if not isinstance(found, list) or len(found) > most or any(type(one) is not dict for one in found):
             raise ConsoleError("invalid", f"{name} is not a list of at most {most} objects")

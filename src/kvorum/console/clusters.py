@@ -99,7 +99,6 @@ class ShownCluster:
         return Shell(flags | {"user": user}, public={endpoints: public})
 
     async def close(self) -> None:
-        """Close all connections."""
         await self.logins.close()
 
 

@@ -93,7 +93,6 @@ class Logins:
             await user.client.close()
 
     async def close(self) -> None:
-        """Close all clients."""
         for login_id in list(self._users):
             await self.stop(login_id)
         await self._anonymous.client.close()

@@ -19,7 +19,6 @@ class WriteTickets:
         self._unused: Final[dict[str, None]] = {}
 
     def issue(self) -> str:
-        """Return a new ticket."""
         if len(self._unused) == limits.TICKETS:
             del self._unused[next(iter(self._unused))]
         ticket = secrets.token_urlsafe()

@@ -55,7 +55,6 @@ class Usage:
         return self.current_bytes + self.history_bytes
 
     def add(self, sizes: Sizes, start: int, stop: int) -> None:
-        """Count some of the keys."""
         current = sizes.current_bytes[start:stop]
         deleted = current.count(0)
         self.keys += len(current) - deleted
@@ -67,8 +66,6 @@ class Usage:
 
 @final
 class Space(NamedTuple):
-    """The result of a survey."""
-
     total: Usage
     prefixes: list[tuple[int, Usage]]
     """The largest prefixes of any length, each with the number of those that contain it. These stand before

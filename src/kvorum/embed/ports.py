@@ -38,7 +38,6 @@ class ReservedPort:
             self._socket.close()  # only Linux lets another socket listen, so the port may be taken
 
     def release(self) -> None:
-        """Make the port free for all programs."""
         self._socket.close()
 
     def __del__(self) -> None:
@@ -71,7 +70,6 @@ class MemberPorts:
             Path(self._data_dir, _FILE).write_text(json.dumps(record) + "\n", encoding="ascii")
 
     def release(self) -> None:
-        """Make the ports free for all programs."""
         self.client.release()
         self.peer.release()
 

@@ -109,12 +109,10 @@ class Run:
             return bool(self._changed.wait_for(lambda: self.endpoints or self.has_output_ended, limit))
 
     def pause(self) -> None:
-        """Suspend the process."""
         self.process.send_signal(signal.SIGSTOP)
         self.is_paused = self.was_paused = True
 
     def resume(self) -> None:
-        """Resume the process."""
         self.is_paused = False
         self.process.send_signal(signal.SIGCONT)
 

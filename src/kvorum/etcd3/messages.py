@@ -37,8 +37,6 @@ class UnsortedOptions(RangeFilters, total=False):
 
 
 class ReadOptions(UnsortedOptions, total=False):
-    """All options of a read."""
-
     sort_order: str | None
     sort_target: str | None
 

@@ -39,8 +39,6 @@ _NAMES_REMEDY: Final = (
 
 @final
 class ChannelOptions(NamedTuple):
-    """The settings of a channel."""
-
     connection: ConnectionOptions
     receive_bytes: int
     send_bytes: int

@@ -37,8 +37,6 @@ class SrvDiscovery:
 
 @dataclass(frozen=True)
 class DiscoveredEndpoint:
-    """One endpoint from an SRV record."""
-
     url: str
     priority: int = 0
     weight: int = 0

@@ -79,7 +79,6 @@ class Forwarder:
         self._log: Final = log
 
     async def handle(self, request: HttpRequest) -> HttpResponse:
-        """Answer one request."""
         metrics, started = self._metrics, self._clock()
         metrics.incoming[(request.method,)] += 1
         target = _raw_path(request) + ("?" + request.query_string if request.query_string else "")
@@ -218,8 +217,6 @@ async def _in_pieces(body: bytes) -> AsyncIterator[bytes]:
 
 @final
 class _Lines:
-    """Splits a body into lines."""
-
     def __init__(self) -> None:
         self.rest = b""
         self.any = False

@@ -17,8 +17,6 @@ _UNWEIGHTED_SHARE: Final = 100
 
 @final
 class GatewayEndpoint:
-    """One endpoint of the gateway."""
-
     __slots__ = ("active", "host", "port", "priority", "weight")
 
     def __init__(self, host: str, port: int, priority: int = 0, weight: int = 0) -> None:

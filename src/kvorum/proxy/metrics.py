@@ -12,8 +12,6 @@ from kvorum.telemetry.metrics import Histogram, Labels, Metrics, MetricValue, bi
 
 @final
 class HttpProxyMetrics:
-    """Counters of the v2 proxy."""
-
     def __init__(self) -> None:
         self.incoming: Final[Counter[Labels]] = Counter()
         self.dropped: Final[Counter[Labels]] = Counter()
@@ -36,8 +34,6 @@ class HttpProxyMetrics:
 
 @final
 class GrpcProxyMetrics:
-    """Counters of the v3 proxy."""
-
     __slots__ = ("events_shared", "serializable_reads", "watchers_shared")
 
     def __init__(self) -> None:
@@ -48,7 +44,6 @@ class GrpcProxyMetrics:
         """Clients' watchers that share another client's watch at the members."""
 
     def bind(self, metrics: Metrics) -> None:
-        """Expose the counters as metrics."""
         metrics.bind("etcd_grpc_proxy_cache_hits_total", lambda: 0)
         metrics.bind("etcd_grpc_proxy_cache_keys_total", lambda: 0)
         metrics.bind("etcd_grpc_proxy_cache_misses_total", lambda: self.serializable_reads)

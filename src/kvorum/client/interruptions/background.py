@@ -55,7 +55,6 @@ class Background:
 
     @property
     def ended(self) -> bool:
-        """Whether the task will do no further work."""
         return self._notice_end() or self._session.closed
 
     @property

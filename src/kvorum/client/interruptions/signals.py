@@ -95,11 +95,9 @@ class Latch:
         self._closed.acquire()
 
     def is_set(self) -> bool:
-        """Return whether ``set`` was called."""
         return self._is_set
 
     def set(self) -> None:
-        """Wake the threads that wait."""
         self._is_set = True
         with suppress(RuntimeError):  # it is open already
             self._closed.release()

@@ -112,7 +112,6 @@ class Place:
 
     @property
     def key(self) -> bytes:
-        """The client's key."""
         return self._name + b"/%x" % self._lease.id
 
     @property

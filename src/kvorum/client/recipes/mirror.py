@@ -185,7 +185,6 @@ class Mirror[T]:
             await self._news.wait()
 
     def close(self) -> None:
-        """Stop following the keys."""
         forks.generation()
         self.closed = True
         self._stop_task()

@@ -122,7 +122,6 @@ class Wait:
 
     @property
     def is_over(self) -> bool:
-        """Whether the limit is reached."""
         return now() >= self.until
 
     @property

@@ -54,7 +54,6 @@ class _Outcome[T]:
         loop.call_soon_threadsafe(self._start)
 
     def wait(self) -> T:
-        """Return the coroutine's result, or raise its exception."""
         self._done.acquire()
         if self._error is None:
             return self._result
@@ -461,7 +460,6 @@ class Blocking[A]:
 
     @classmethod
     def wrap(cls, portal: Portal, inner: A) -> Self:
-        """Return the blocking object for one for asyncio."""
         made = cls.__new__(cls)
         made._portal = portal
         made._inner = inner

@@ -78,7 +78,6 @@ class ClientStream(ClientCall):
 
     @property
     def connection(self) -> MemberConnection:
-        """The connection of the call."""
         return self._connection
 
     def write(self, message: bytes) -> None:
@@ -145,11 +144,9 @@ class ClientStream(ClientCall):
 
     @property
     def has_reader(self) -> bool:
-        """Whether a task waits for a message."""
         return self._reader is not None
 
     def message(self, data: bytes) -> None:
-        """Queue a message for the reader."""
         self.responses += 1
         self._messages.append(data)
         self._wake()

@@ -187,7 +187,6 @@ class MemberPool:
 
     @property
     def addresses(self) -> Sequence[Address]:
-        """The endpoints."""
         return [endpoint.address for endpoint in self._endpoints]
 
     def replace(self, addresses: Sequence[Address]) -> None:

@@ -65,7 +65,6 @@ class ClusterCheck:
         """Whether the endpoints have ever had one ID. A mixture may then be a restore in progress."""
 
     def close(self) -> None:
-        """Stop asking."""
         for task in self._asking.values():
             task.cancel()
 

@@ -190,7 +190,6 @@ class MemberConnection(asyncio.Protocol):
 
     @property
     def closed(self) -> bool:
-        """Whether the connection has ended."""
         return self._closed.is_set()
 
     @property
@@ -298,7 +297,6 @@ class MemberConnection(asyncio.Protocol):
         self._flush()
 
     def data_received(self, data: bytes) -> None:
-        """Pass the bytes to the engine."""
         engine = self.engine
         self._heard_at = self._loop.time()
         if not engine.seen_settings and _HTTPS_ONLY in data:
@@ -418,7 +416,6 @@ class MemberConnection(asyncio.Protocol):
         self._flush()
 
     def _flush(self) -> None:
-        """Write what the calls have to send."""
         self._new_calls = 0
         self._flushing = self._polled = False
         out = self.engine.out

@@ -46,7 +46,6 @@ class Deadlines:
         return number
 
     def remove(self, call: SingleCall, number: int) -> None:
-        """Forget a call that has ended."""
         slot = self._slots.get(number)
         if slot is not None:
             slot.pop(call, None)

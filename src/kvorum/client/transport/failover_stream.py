@@ -38,7 +38,6 @@ class FailoverStream:
         self._retries = 0
 
     def write(self, message: bytes) -> None:
-        """Send a request."""
         self.call.write(message)
         if self._requests is not None:
             self._requests.append(message)
@@ -47,12 +46,10 @@ class FailoverStream:
                 self._requests = None
 
     def finish(self) -> None:
-        """Tell the member that no further request follows."""
         self._is_finished = True
         self.call.finish()
 
     def cancel(self) -> None:
-        """End the stream."""
         self._requests = None
         self.call.cancel()
 

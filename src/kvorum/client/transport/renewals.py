@@ -97,11 +97,9 @@ class Renewals:
 
     @property
     def active(self) -> bool:
-        """Whether there are leases to renew."""
         return bool(self._grants)
 
     def add(self, grant: Grant) -> None:
-        """Begin to renew a lease."""
         if self._renewer is None or self._renewer.ended:
             uwsgi.check_renewals(green=has_green_threads())
             session = self._reference()
@@ -118,7 +116,6 @@ class Renewals:
         self._plan(grant)
 
     def remove(self, grant: Grant) -> None:
-        """Stop renewing a lease."""
         grant.ended.set()
         self._grants.pop(grant.id, None)
         if not self._grants:

@@ -27,12 +27,10 @@ class WatchAttempts:
 
     @property
     def needs_another(self) -> bool:
-        """Whether the watch should ask one more member."""
         return self._patient_until is None and self._answered() is None
 
     @property
     def has_reader(self) -> bool:
-        """Whether a task waits for the streams."""
         return any(stream.has_reader for stream in self.streams.values())
 
     def add(self, stream: ClientStream, request: bytes) -> None:
@@ -73,7 +71,6 @@ class WatchAttempts:
             pool.avoid(connection)
 
     def cancel(self) -> None:
-        """End all streams."""
         self._patient_until = None
         while self.streams:
             self.streams.popitem()[1].cancel()

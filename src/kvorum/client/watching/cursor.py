@@ -82,7 +82,6 @@ class WatchCursor:
         self.reached = max(self.reached, revision)
 
     def note_progress(self, revision: int, *, is_reliable: bool) -> None:
-        """Record the response to a request for progress."""
         if is_reliable:
             self._confirmed = max(self._confirmed, revision)
         self._progress = max(self._progress, revision)
@@ -139,7 +138,6 @@ class ProgressRequests:
         """How often such a request was due since the last response."""
 
     def want(self) -> None:
-        """Note a request of the reader."""
         self.is_wanted = True
 
     def is_due(self, stream: object) -> bool:

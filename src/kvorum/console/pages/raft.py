@@ -56,7 +56,6 @@ class EventOrder:
         return time.perf_counter() - self._began
 
     def add(self, at: float, **fields: object) -> None:
-        """Keep an event."""
         if len(self._events) < limits.RAFT_WAITING_EVENTS:
             self._events.append({"at": round(at, 6), **fields})
         else:

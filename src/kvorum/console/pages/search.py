@@ -86,8 +86,6 @@ async def _slices(
 
 @final
 class _Query:
-    """What a call searches for."""
-
     def __init__(self, call: PageCall) -> None:
         within, text = call.choice("within", ("both", "keys", "values")), call.data("text")
         if not 0 < len(text) <= limits.SEARCH_TEXT_BYTES:

@@ -84,7 +84,6 @@ class Diagnosis(NamedTuple):
 
     @property
     def needs_action(self) -> bool:
-        """Whether something needs action now."""
         return any(finding.level == "action" for finding in self.findings)
 
     @property

@@ -101,7 +101,6 @@ class Connection:
         self.closed = False
 
     def set_fault(self, fault: Fault) -> None:
-        """Replace the present fault."""
         if fault is Fault.NONE and self._has_lost:
             self.reset()
         elif fault is Fault.DROP and self._member is not None and self._member.received:
@@ -117,7 +116,6 @@ class Connection:
         self.close()
 
     def close(self) -> None:
-        """Close both sockets."""
         self.closed = True
         for end in filter(None, (self._client, self._member)):
             end.socket.close()

@@ -60,7 +60,6 @@ class Relay:
                 connection.set_fault(fault)
 
     def reset(self) -> None:
-        """Reset the present connections."""
         with self.changing():
             for connection in self.connections:
                 connection.reset()

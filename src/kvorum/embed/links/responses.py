@@ -55,7 +55,6 @@ class ResponseFinder:
         """Whether a TLS client has sent no application data yet, so that there cannot be a response."""
 
     def from_client(self, data: bytes) -> None:
-        """Take the next bytes of the client."""
         if not self._beginning:
             self._in_handshake = data.startswith(_TLS_HANDSHAKE)
         self._beginning += data[: len(_HTTP2_PREFACE) - len(self._beginning)]

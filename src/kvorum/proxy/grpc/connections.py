@@ -51,7 +51,6 @@ class MemberTls:
         return f"{'https' if any(self._files) or self._info.self_signed else 'http'}://{endpoint}"
 
     async def context(self) -> ssl.SSLContext:
-        """Return the context for a new connection."""
         return await self._open().fresh()
 
     def for_http(self) -> ClientTls:

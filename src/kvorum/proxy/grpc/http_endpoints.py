@@ -58,7 +58,6 @@ class HttpEndpoints:
         proxy_metrics.bind(self.metrics)
 
     def install(self, http: HttpServer) -> None:
-        """Register the routes."""
         http.route("*", "/health", self._health)
         http.route("*", "/proxy/health", self._proxy_health)
         http.route("*", "/metrics", self._member_metrics)

@@ -28,8 +28,6 @@ from kvorum.proxy.metrics import GrpcProxyMetrics
 
 @final
 class KvProxy:
-    """Handles the methods of the KV service."""
-
     def __init__(
         self, history: SeenHistory, namespace: Namespace, metrics: GrpcProxyMetrics, *, is_ordered: bool
     ) -> None:
@@ -39,7 +37,6 @@ class KvProxy:
         self._is_ordered: Final = is_ordered
 
     async def range(self, message: bytes, send: SendRequest, _: Metadata) -> bytes:
-        """Handle KV.Range."""
         request = parsed(rpc_pb2.RangeRequest, message)
         self._metrics.serializable_reads += request.serializable
         if self._namespace:
@@ -52,21 +49,18 @@ class KvProxy:
         return self._left(rpc_pb2.RangeResponse.FromString(answer)) if self._namespace else answer
 
     async def put(self, message: bytes, send: SendRequest, _: Metadata) -> bytes:
-        """Handle KV.Put."""
         request = parsed(rpc_pb2.PutRequest, message)
         if not self._namespace:
             return await send(message)
         return self._left(rpc_pb2.PutResponse.FromString(await send(self._entered(request))))
 
     async def delete_range(self, message: bytes, send: SendRequest, _: Metadata) -> bytes:
-        """Handle KV.DeleteRange."""
         request = parsed(rpc_pb2.DeleteRangeRequest, message)
         if not self._namespace:
             return await send(message)
         return self._left(rpc_pb2.DeleteRangeResponse.FromString(await send(self._entered(request))))
 
     async def txn(self, message: bytes, send: SendRequest, _: Metadata) -> bytes:
-        """Handle KV.Txn."""
         if not self._namespace:
             return await send(message)
         request = parsed_txn(message)

@@ -68,8 +68,6 @@ class _MissedEventsError(Exception):
 
 @final
 class _OwnedKey:
-    """A key that this proxy owns."""
-
     __slots__ = ("answers", "changes", "revision", "writes")
 
     def __init__(self, revision: int) -> None:
@@ -148,7 +146,6 @@ class LeasedKeys:
         return answer
 
     async def put(self, message: bytes, _: SendRequest, metadata: Metadata) -> bytes:
-        """Write a key."""
         request = rpc_pb2.PutRequest.FromString(message)
         operation = rpc_pb2.RequestOp(request_put=request)
         done = await self._write(operation, [(request.key, b"")], metadata)
@@ -157,7 +154,6 @@ class LeasedKeys:
         return answer.SerializeToString()
 
     async def delete_range(self, message: bytes, _: SendRequest, metadata: Metadata) -> bytes:
-        """Delete keys."""
         request = rpc_pb2.DeleteRangeRequest.FromString(message)
         operation = rpc_pb2.RequestOp(request_delete_range=request)
         done = await self._write(operation, [(request.key, request.range_end)], metadata)
@@ -166,7 +162,6 @@ class LeasedKeys:
         return answer.SerializeToString()
 
     async def txn(self, message: bytes, send: SendRequest, metadata: Metadata) -> bytes:
-        """Run a transaction."""
         request = parsed_txn(message)
         written = list(dict.fromkeys(written_intervals(request)))
         if not written:

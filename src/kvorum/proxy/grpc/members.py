@@ -46,7 +46,6 @@ class ClusterProxy:
         self._name: Final = socket.gethostname()
 
     async def member_list(self, message: bytes, send: SendRequest, _: Metadata) -> bytes:
-        """Handle Cluster.MemberList."""
         if not self._address:
             return await send(message)
         found = await self._registered() if self._prefix else []

@@ -131,8 +131,6 @@ def _check(values: Mapping[str, Value]) -> None:
 
 @final
 class _CallLog(Interceptor):
-    """Logs each call when it ends."""
-
     sees_every_end: ClassVar[bool] = True
 
     def __init__(self, log: Logger) -> None:

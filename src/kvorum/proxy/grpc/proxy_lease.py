@@ -18,8 +18,6 @@ _CLOCK_MARGIN: Final = 0.98
 
 @final
 class ProxyLease:
-    """A lease of the proxy."""
-
     def __init__(self, upstream: Upstream, ttl: int) -> None:
         self._upstream: Final = upstream
         self._ttl: Final = ttl

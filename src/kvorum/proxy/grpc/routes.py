@@ -119,6 +119,5 @@ class Routes:
                     self._free.append(self._lent.pop(client))
 
     def close(self) -> None:
-        """Close all connections."""
         for route in self._all:
             route.close()

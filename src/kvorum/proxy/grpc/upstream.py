@@ -207,7 +207,6 @@ class Upstream:
         return self._reliable[connection]
 
     async def close(self) -> None:
-        """Close all connections."""
         self._routes.close()
         await self._pool.close()
 

@@ -25,8 +25,6 @@ _PROGRESS: Final = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgressRe
 
 
 class WatchResponseHandler(Protocol):
-    """Handles the members' responses to a watch."""
-
     def handle_response(self, broadcast: WatchBroadcast, response: rpc_pb2.WatchResponse) -> None:
         """Handle events, progress, or the end of the watch."""
 
@@ -62,13 +60,11 @@ class UpstreamWatches:
         return len(self._broadcasts)
 
     def open(self, broadcast: WatchBroadcast) -> None:
-        """Start a watch."""
         self._broadcasts[broadcast.id] = broadcast
         if self._stream is not None:  # otherwise _run creates all watches
             self._create(broadcast, self._stream)
 
     def close(self, broadcast: WatchBroadcast) -> None:
-        """Cancel a watch."""
         if self._broadcasts.pop(broadcast.id, None) is not None and self._stream is not None:
             cancel = rpc_pb2.WatchCancelRequest(watch_id=broadcast.id)
             self._stream.write(rpc_pb2.WatchRequest(cancel_request=cancel).SerializeToString())

@@ -214,7 +214,6 @@ class WatchBroadcasts:
         return watchers
 
     def check_invariants(self) -> None:
-        """Assert the invariants in the module docstring."""
         count = 0
         for (token, key, end), group in self._by_interval.items():
             assert group, "an interval has no broadcasts"

@@ -294,7 +294,6 @@ class _ClientStream:
         self._is_waiting_for_client = False
 
     async def take(self, request: rpc_pb2.WatchRequest) -> None:
-        """Handle a client's request."""
         kind = request.WhichOneof("request_union")
         if kind == "create_request":
             await self._create(request.create_request)
@@ -347,7 +346,6 @@ class _ClientStream:
             self.ended(watcher, response)
 
     def close(self) -> None:
-        """Remove all watchers of the stream."""
         for watcher in list(self._watchers.values()):
             self._service.remove(watcher)
             self._forget(watcher.id)

@@ -39,8 +39,6 @@ class Found(NamedTuple):
 
 @final
 class Search:
-    """Finds the free items of one queue."""
-
     def __init__(self, tickets: Tickets) -> None:
         self.tickets: Final = tickets
         self.clock: Final = Clock(tickets)

@@ -128,8 +128,6 @@ _HINTS: Final[weakref.WeakKeyDictionary[ClientSession, dict[bytes, Hints]]] = we
 
 @final
 class Tickets:
-    """The keys of one queue."""
-
     def __init__(self, client: CoreClient, name: Text) -> None:
         if not name or b"/.q/" in encode(name):
             raise ValueError(f'a queue needs a name without "/.q/", as in queue("mails"), not {name!r}')
@@ -152,7 +150,6 @@ class Tickets:
         return KeyRange(start + b"/0", start + b"/g")
 
     def key(self, kind: str, rest: str) -> bytes:
-        """Return a key of a kind."""
         return self.root + f"{kind}/{rest}".encode()
 
     def due(self, time: int) -> KeyRange:
