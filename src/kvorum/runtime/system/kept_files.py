@@ -9,7 +9,7 @@ A child process runs this module before it can import anything of Kvorum, so the
 standard library at once. Python itself and its standard library are not kept.
 
 A server with its own Python needs no copy. ``deploy/install-service`` gives each of its releases a folder
-that never changes, and deletes it only when no command holds its ``running.lock``.
+that never changes, and deletes it only when no process holds its ``running.lock``.
 """
 
 import marshal
@@ -21,6 +21,7 @@ from contextlib import ExitStack, suppress
 from importlib import machinery, util
 from types import ModuleType
 from typing import IO, Any, Final, final
+lazy import fcntl
 lazy import tempfile
 lazy from glob import escape, glob
 lazy from importlib.metadata import PathDistribution
@@ -161,9 +162,11 @@ def keep(warn: Callable[..., None] = lambda *_, **__: None) -> None:
     """Keep the files of this release, unless that is done. ``warn`` logs a failure."""
     if _kept or sys.platform == "win32" or is_frozen() or not os.path.isfile(__file__):
         return
-    if os.path.exists(os.path.join(sys.prefix, "running.lock")):
-        return
     try:
+        if os.path.exists(lock := os.path.join(sys.prefix, "running.lock")):
+            # A command holds it already, but a program that embeds a member does not.
+            fcntl.flock(os.open(lock, os.O_RDONLY), fcntl.LOCK_SH)
+            return
         try:
             _use(_copy(in_memory=False))
         except OSError:  # the temporary directory is read-only or full

@@ -122,8 +122,10 @@ def test_a_watch_outlives_the_release_of_its_member(host, package):
         {INSTALL}; systemctl start kvorum
         systemd-run --unit=watch -p StandardOutput=file:/srv/seen /usr/local/bin/kvorumctl watch key
         see first
+        used=$(readlink -f /opt/kvorum/current)
         {INSTALL}; systemctl restart kvorum; {INSTALL}; {INSTALL}
         see later
+        test -d $used
     """)
 
 
