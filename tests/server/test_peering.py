@@ -117,13 +117,13 @@ def test_a_stop_while_a_snapshot_is_written_to_the_log(
     request.addfinalizer(lambda: failpoint.configure(""))
     with running_inside(tmp_path / "member") as inside:
         ports = inside.member._ports
-        close = ports.shutdown_peers
+        close = ports.stop_peers
 
         async def close_slowly(grace_seconds: float) -> None:
             await asyncio.sleep(0.6)
             await close(grace_seconds)
 
-        monkeypatch.setattr(ports, "shutdown_peers", close_slowly)
+        monkeypatch.setattr(ports, "stop_peers", close_slowly)
         failpoint.configure("wal_before_fsync=sleep(0.3)")
         inside.run(send(inside, snapshot(inside, 1000, term=99)))
     assert not inside.member.failed.done(), inside.member.failed.result()

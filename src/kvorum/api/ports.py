@@ -204,7 +204,7 @@ class Ports:
         listener.start()
         return listener
 
-    async def shutdown_clients(self, grace_seconds: float) -> None:
+    async def stop_clients(self, grace_seconds: float) -> None:
         """Accept no more clients, and wait for running calls, at most for the grace period.
 
         The peer port stays open: running calls need it, and so does the transfer of leadership.
@@ -212,7 +212,7 @@ class Ports:
         bound = (one for one in (self._clients, self._http_clients, self._scrapers) if one is not None)
         await asyncio.gather(*(one.stop(grace_seconds) for one in bound))
 
-    async def shutdown_peers(self, grace_seconds: float) -> None:
+    async def stop_peers(self, grace_seconds: float) -> None:
         if self._peers is not None:
             await self._peers.stop(grace_seconds)
         if self._room_check is not None:
@@ -220,8 +220,8 @@ class Ports:
 
     async def close(self) -> None:
         """Close the ports that are still bound, as after a failed start."""
-        await self.shutdown_clients(0)
-        await self.shutdown_peers(0)
+        await self.stop_clients(0)
+        await self.stop_peers(0)
 
     def _listener(
         self,

@@ -96,7 +96,7 @@ class Member:
             turns.waiting = core.node.background_jobs.precedence.waiting
             watch = DirectoryWatch(directory, self.config, core.deleted_files)
             self._services.add("checks of the directory", stop=watch.stop)
-            await self.running.start(lambda: self._ports.shutdown_clients(self._grace_seconds))
+            await self.running.start(lambda: self._ports.stop_clients(self._grace_seconds))
         except (DamageError, DirectoryReplacedError) as error:
             self.fail(error)
             raise

@@ -109,7 +109,7 @@ class RunningMember:
         add("checks of the data", stop=opening.checks.stop)
         if tasks is not None:  # at once, because the member must not take the leadership while it stops
             add("automatic maintenance", stop=tasks.stop)
-        add("health", stop=self.api.grpc_health.shutdown)
+        add("health", stop=self.api.grpc_health.stop)
 
     def _add_interceptors(self, host: Host) -> None:
         """Install the features that see calls, in the order in which they see them (``net/calls.py``)."""

@@ -91,7 +91,7 @@ class RunningNode:
         source = transport.callbacks.source
         self._v2_tree: Final = TreeUpkeep(self.driver, transport.connections, source, config.member_path, log)
         self.revision_clock: Final = RevisionClock(self.node, config.member_path / REVISION_TIMES_FILE, log)
-        add("peer port", stop=partial(self._ports.shutdown_peers, 0))
+        add("peer port", stop=partial(self._ports.stop_peers, 0))
         add("defragmentation", stop=self.node.background_jobs.defragmenter.stop)
         add("transport", stop=transport.stop)  # it holds the snapshot that the node may be installing
         add("v2 tree", stop=self._v2_tree.stop)

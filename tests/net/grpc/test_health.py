@@ -91,7 +91,7 @@ def test_shutdown_is_final_and_reaches_watches(
 ) -> None:
     statuses = watch(channel, "")
     assert next(statuses) == SERVING
-    server.thread.call(health.shutdown)
+    server.thread.call(health.stop)
     assert next(statuses) == NOT_SERVING
     server.thread.call(lambda: health.set_status(SERVING))
     assert check(channel, "") == NOT_SERVING

@@ -118,7 +118,7 @@ class Opening:
 
     def _stop_serving(self) -> None:
         self.end_waiting()
-        self._tasks.spawn(self.starting.ports.shutdown_clients(0))
+        self._tasks.spawn(self.starting.ports.stop_clients(0))
 
     def end_waiting(self) -> None:
         """Stop answering as a member that waits, because it serves clients now or stops."""

@@ -43,13 +43,13 @@ class HealthService:
         server.stream("/grpc.health.v1.Health/Watch", self._watch, "server_stream")
 
     def set_status(self, status: int) -> None:
-        """Set the status and notify its watches. Does nothing after `shutdown`."""
+        """Set the status and notify its watches. Does nothing after `stop`."""
         if not self._shut_down:
             self._status = status
             self._changed.set()
             self._changed.clear()
 
-    def shutdown(self) -> None:
+    def stop(self) -> None:
         """Set the status to NOT_SERVING, permanently."""
         self.set_status(NOT_SERVING)
         self._shut_down = True
