@@ -19,7 +19,7 @@ def test_each_text_begins_with_its_name_and_says_what_is_lost():
 
 
 def test_each_procedure_has_a_section():
-    assert sorted(re.findall("^## (.*)", page("docs/operating/procedures.md"), re.MULTILINE)) == NAMES
+    assert sorted(re.findall("^## ([a-z-]+)$", page("docs/operating/procedures.md"), re.MULTILINE)) == NAMES
 
 
 def test_each_procedure_has_a_test():

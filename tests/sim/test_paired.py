@@ -17,7 +17,7 @@ from tests.sim.operator.comparison import (
 from tests.sim.operator.profile import OPERATOR_DEFAULTS, OPERATOR_TASKS, OperatorProfile
 from tests.sim.operator.run import OPERATOR, OperatorRun
 
-MANUAL = Path(__file__).parents[2] / "docs/operating/self-repair.md"
+MANUAL = Path(__file__).parents[2] / "docs/concepts/integrity.md"
 
 
 def _outcome(service: Service, seconds: int = TOLERATED_SECONDS + 1, **facts: bool) -> ServiceRecord:

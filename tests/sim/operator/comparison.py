@@ -149,7 +149,7 @@ EXEMPTIONS: Final = {
         "A restart would exchange the member's newer files for the older ones on the volume.",
     ),
 }
-"""All deliberate exceptions. ``docs/operating/self-repair.md`` lists them. None excuses wrong data."""
+"""All deliberate exceptions. ``docs/concepts/integrity.md`` lists them. None excuses wrong data."""
 
 
 def compare(repaired: ServiceRecord, control: ServiceRecord) -> tuple[str, ...]:

@@ -1,7 +1,7 @@
 """An explicit-state model checker for the planner: ``python -m tests.sim.repair_model --events N``.
 
 It visits the states of a small cluster that a bounded number of events leads to, and calls the real planner
-in each of them. It imitates the shell, so only the simulator checks that. ``docs/design/model-checker.md``
+in each of them. It imitates the shell, so only the simulator checks that. ``docs/design/simulator.md``
 has an overview and the results.
 
 | module | contents |

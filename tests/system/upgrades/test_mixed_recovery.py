@@ -52,7 +52,7 @@ def advice_of(member):
 
 
 def test_the_runbook_with_self_repair(form, programs, doctor):
-    """It is in docs/operating/recovery.md. The second survivor joins with an empty directory, too."""
+    """It is in docs/operating/procedures.md. The second survivor joins with an empty directory, too."""
     first, other = programs
     cluster, before = started(form, [first, other, other, other])
     survivor, second, *lost = cluster.members

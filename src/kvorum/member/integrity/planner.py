@@ -1,6 +1,6 @@
 """Decides whether a member uses its files. It is a state machine without input, output or clocks.
 
-Every decision follows from five rules, which ``docs/operating/self-repair.md`` states for operators:
+Every decision follows from five rules, which ``docs/concepts/integrity.md`` states for operators:
 
 1. A member whose own files are missing or damaged gives up its ID. With self-repair, it gets them from a live
    quorum of its cluster, on proof.

@@ -1,9 +1,9 @@
-"""Compares the results of the run with the table in the recovery guide."""
+"""Compares the results of the run with the table in the recovery procedures."""
 
 from tests.system.ecosystem.program import Outcome
 from tests.system.ecosystem.tools import SOURCES
 
-_GUIDE = SOURCES.parents[2] / "docs/operating/recovery.md"
+_GUIDE = SOURCES.parents[2] / "docs/operating/procedures.md"
 
 
 def promises():

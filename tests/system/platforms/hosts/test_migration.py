@@ -199,7 +199,7 @@ def test_credentials_are_needed_at_once_and_a_stopped_member_keeps_its_record(ho
 
 
 def test_the_backup_guide_restores_a_converted_member(hosts, template):
-    host, guide = start(hosts.add(template)), "docs/operating/recovery.md"
+    host, guide = start(hosts.add(template)), "docs/operating/procedures.md"
     convert(hosts, host)
     host.run("etcdctl put /app/colour green && etcdctl snapshot save backup.db && etcdctl del /app/colour")
     steps = sections(guide)["Restore a snapshot file"]
