@@ -57,6 +57,11 @@ class RemedyKind(Enum):
         "If the files of {} were copied after the member's last stop, confirm that with `rm"
         " DATA_DIR/member/identity`. With an earlier copy, that can lose the writes made since."
     )
+    CONFIRM_NEW = (
+        "If that is impossible, and {} has never had data since it was added, confirm that with `touch"
+        " DATA_DIR/never-served` on its host. It then joins, and restores the quorum. If it has lost its data"
+        " instead, that can lose the writes that it has acknowledged."
+    )
     FOUND = FIRST_START
     MAJORITY = (
         "Only if the cluster has never run, start its members with --bootstrap-with-majority to found it"

@@ -11,6 +11,9 @@ them apart, so an empty member takes an ID only if:
 A member serves only after a quorum has committed its client URLs, and every such quorum overlaps with a
 majority of the other voters. ``--bootstrap-with-majority`` makes do with a majority of any responses.
 
+Half of the other voters would be a quorum with this member, but prove nothing: it may have served with the
+other half while they were cut off, and lost its disk since. Only an operator can rule that out.
+
 Only first-hand responses from the same cluster count. A name or a URL is never a reason to refuse, because
 hosts are reused, and ``member add`` gives an old address a new ID.
 """
@@ -190,9 +193,17 @@ def _take(
     responded = len(voters) - len(missing) - len(emptied)
     if with_data >= majority(len(voters)) or _are_enough(seen, responded=responded, listed=len(voters)):
         return become(DataState.EMPTY, announced)
-    if not missing:
-        return _wait(advice.witness_emptied(own_id, emptied[0], evidence, seen.silent))
-    return _wait(advice.witnesses_missing(own_id, missing))
+    completes_quorum = not announced.member.is_learner and with_data + 1 >= majority(len(voters) + 1)
+    if completes_quorum and seen.is_confirmed_new:
+        return become(DataState.EMPTY, announced)
+    if missing:
+        why = advice.witnesses_missing(own_id, missing)
+    else:
+        why = advice.witness_emptied(own_id, emptied[0], evidence, seen.silent)
+    if completes_quorum and not (source.is_restored and announced.member.name):  # it is to be restored, too
+        confirm = advice.remedy(advice.RemedyKind.CONFIRM_NEW, seen.own.name)
+        why = why._replace(remedies=(*why.remedies[:1], confirm, *why.remedies[1:]))
+    return _wait(why)
 
 
 def _refuse(seen: Observation, evidence: Evidence, cluster: Sequence[PeerStatus]) -> Decision:

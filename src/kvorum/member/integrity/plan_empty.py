@@ -60,9 +60,13 @@ def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
 
 
 def _takes_id(decision: Decision) -> bool:
-    """Return whether the member takes an ID, other than one that it has asked for itself."""
-    taken = [action.member.id for action in decision.actions if isinstance(action, TakeId)]
-    return not all(map(is_self_chosen, taken))
+    """Return whether the member takes an ID that it has not asked for itself, or would if confirmed."""
+    match decision.actions:
+        case (TakeId(member=member),):
+            return not is_self_chosen(member.id)
+        case (Wait(why=why),):
+            return any(one.kind is advice.RemedyKind.CONFIRM_NEW for one in why.remedies)
+    return False
 
 
 def _only_replace(seen: Observation, evidence: Evidence) -> Decision:

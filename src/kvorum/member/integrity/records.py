@@ -7,6 +7,7 @@
 | ``member/peers`` | the others' addresses, and what they have had on disk | it counts as missing |
 | ``member/retired`` | why the member must not start under its ID again | the files count as damaged |
 | ``member/rejoined`` | when the member joined empty, and in place of which ID | it counts as missing |
+| ``never-served`` | nothing: an operator confirms an empty member's ID with it | it counts all the same |
 
 Release 0.3.0 wrote two more, if it ran without self-repair. ``member/lost-log`` has the end of the entries
 that the member has lost, and ``member/restored-peers`` shows that it was restored.
@@ -142,6 +143,11 @@ class MemberRecords:
             self._has(layout.IDENTITY_FILE) or self._has(layout.RETIRED_FILE) or has_copies or self.has_data
         )
 
+    @property
+    def is_confirmed_new(self) -> bool:
+        """Whether an operator says that the ID has never served. Unlike a flag, that is lost with a disk."""
+        return self.disk.exists(os.path.join(self._config.data_dir, layout.NEVER_SERVED_FILE))
+
     def listing(self) -> list[object]:
         """Return a value that changes when a volume is mounted, or when files are written or deleted."""
         config, disk = self._config, self.disk
@@ -215,6 +221,9 @@ class MemberRecords:
             )  # 0.3.0 may have left none
             if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not is_same:
                 raise
+        if self.is_confirmed_new:
+            self.disk.unlink(os.path.join(self._config.data_dir, layout.NEVER_SERVED_FILE))
+            self.disk.sync_dir(self._config.data_dir)
         self._remove(layout.RETIRED_FILE)
         if start.condition.files is FileState.INTACT:
             self._remove(layout.LOST_LOG_FILE)

@@ -400,6 +400,7 @@ class IntegrityChecks:
             fault=self._fault,
             has_been_alone=self._has_been_alone(own),
             has_missing_files=read.has_missing_files,
+            is_confirmed_new=not own.member_id and self.records.is_confirmed_new,
             replaced_id=self._replaced_id,
             auto_join=config.auto_join,
             auto_repair=config.auto_repair,

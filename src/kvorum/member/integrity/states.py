@@ -143,6 +143,8 @@ class Observation:
     """What is wrong with its files."""
     has_missing_files: bool = False
     """Whether its log or its database is missing, as with a wrong directory or without a volume."""
+    is_confirmed_new: bool = False
+    """Whether an operator has confirmed that the ID of this empty member has never served."""
     replaced_id: int = 0
     """The listed member whose place it has last asked for."""
     has_been_alone: bool = False
