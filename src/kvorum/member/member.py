@@ -84,7 +84,7 @@ class Member:
         self._services.add("questions to other members", stop=opening.close)
         parts = self._parts = await opening.open()
         self._services.add("files", stop=parts.close)
-        self._services.add("history of the log", stop=opening.checks.close)
+        self._services.add("history of the log", stop=opening.watch.close)
         try:
             try:
                 directory = self._guard_directory(parts)
@@ -121,7 +121,7 @@ class Member:
             self._parts.store.backend.forbid_commits()
         if not self.failed.done():
             if self._opening is not None:
-                self._opening.checks.failed(error)
+                self._opening.watch.failed(error)
             self.failed.set_result(error)
 
     def _stop_as_removed(self) -> None:

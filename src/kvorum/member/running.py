@@ -106,7 +106,7 @@ class RunningMember:
         add("password hashes", stop=self._passwords.close)
         add("streams", stop=host.v3.streams.stop)
         add("new calls", stop=host.ports.grpc.drain)  # or clients would reopen their ended streams here
-        add("checks of the data", stop=opening.checks.stop)
+        add("checks of the data", stop=opening.watch.stop)
         if tasks is not None:  # at once, because the member must not take the leadership while it stops
             add("automatic maintenance", stop=tasks.stop)
         add("health", stop=self.api.grpc_health.stop)

@@ -80,7 +80,7 @@ class RunningNode:
             is_sending_snapshot=transport.callbacks.source.in_flight,
             ids=RequestIdGenerator(secrets.randbits(63)),
             failed=opening.fail,
-            removed=opening.checks.removed,
+            removed=opening.watch.removed,
             observe_fsync=self.syncs.observe,
             integrity=opening.checks.integrity,
         )
@@ -140,18 +140,18 @@ class RunningNode:
         add("leadership", stop=partial(self._unless_failed, self.transport.leader_transfer.before_stop))
 
     async def _join_cluster(self) -> None:
-        config, node, checks, http = self.config, self.node, self.opening.checks, self._ports.peer_http
+        config, node, watch, http = self.config, self.node, self.opening.watch, self._ports.peer_http
         self.transport.start(http)
         self._v2_tree.start(http)
-        checks.start(http, self.driver, self.transport, self.admission_needs)
-        await checks.wait_for_first_entry(self._failed)
+        watch.start(http, self.driver, self.transport, self.admission_needs)
+        await watch.wait_for_first_entry(self._failed)
         with skip_request.pending(config.member_path) as skip:
             await Publisher(
                 config, node.proposer.propose, node.cluster, self._failed, self.log, skip
             ).publish()
         self._catch_up_check.finish()
         node.position.integrity.update(Cause.CATCHING_UP, holds=False)
-        await checks.wait_for_promotion()
+        await watch.wait_for_promotion()
 
     async def _unless_failed(self, step: Callable[[], Awaitable[None]]) -> None:
         if not self._failed.done():

@@ -5,7 +5,7 @@ table is generated from it (``scripts/pages/integrity_doc.py``).
 
 | permission | who reads it |
 |---|---|
-| vote, acknowledge | ``member/integrity/shell.py`` starts Raft, ``driver.py`` passes it messages, and |
+| vote, acknowledge | ``integrity/start_check.py`` starts Raft, ``driver.py`` passes it messages, and |
 | | ``member/integrity/deleted_files.py`` writes its log |
 | read | the checks of requests, the v2 store and the probes |
 | lead | Raft's elections, ``stalls.py``, the scrubber and ``--leader-priority`` |

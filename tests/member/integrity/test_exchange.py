@@ -23,13 +23,9 @@ class Network:
         self.exchanges = {address: self._exchange(address) for address in self.statuses}
 
     def _exchange(self, address):
-        return StatusExchange(
-            self,
-            1,
-            own=partial(self._own, address),
-            is_removed=lambda _: False,
-            heard=lambda _own, peer: self.heard.append(peer),
-        )
+        exchange = StatusExchange(self, 1, own=partial(self._own, address), is_removed=lambda _: False)
+        exchange.heard = lambda _own, peer: self.heard.append(peer)
+        return exchange
 
     def _own(self, address):
         self.computed += 1

@@ -20,8 +20,8 @@ from kvorum.features.scrub import record
 from kvorum.member.integrity import advice, comparison, evidence, exchange, monitor, plan_start, planner
 from kvorum.member.integrity.records import MemberRecords
 from kvorum.member.integrity.self_repair import admission_planner
-from kvorum.member.integrity.shell import IntegrityChecks
 from kvorum.member.integrity.states import DataState, ReadFiles, become
+from kvorum.member.integrity.watch import Watch
 from kvorum.member.migrate import force_new_cluster
 from kvorum.member.peer_callbacks import PeerCallbacks
 from kvorum.sim.bugs.bug import Bug
@@ -63,12 +63,13 @@ def _start_as_usual(original: Function) -> Function:
 
 
 def _call_former_members(original: Function) -> Function:
-    async def observe(repair: IntegrityChecks) -> object:
+    async def observe(watch: Watch) -> object:
+        repair = watch._checks
         if repair.status().leader:
             await repair.exchange.ask_all(
-                [tuple(map(str, urls)) for urls in repair._config.initial_members().values()]
+                [tuple(map(str, urls)) for urls in repair.config.initial_members().values()]
             )
-        return await original(repair)
+        return await original(watch)
 
     return observe
 
@@ -153,7 +154,7 @@ OPERATOR_BUGS: Final = {
     "claim-a-former-address": _bug(
         "a cluster takes in the empty host at an address of its old --initial-cluster",
         (
-            (IntegrityChecks, "_observe", _call_former_members),
+            (Watch, "_observe", _call_former_members),
             (exchange, "_may_list", always_true),
             (evidence, "caller_counts", always_true),
         ),

@@ -1,4 +1,4 @@
-"""Carries out the planner's actions, as ``shell.py`` and ``admission.py`` do."""
+"""Carries out the planner's actions, as ``start_check.py``, ``watch.py`` and ``admission.py`` do."""
 
 from collections.abc import Iterator
 from dataclasses import replace

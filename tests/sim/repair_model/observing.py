@@ -1,4 +1,4 @@
-"""Builds statuses and observations as ``shell.py`` and ``monitor.py`` do, and asks the real functions."""
+"""Builds statuses and observations as a real member does, and asks the real functions."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -210,7 +210,7 @@ class StormMember(SimulatedMember):
         if self.self_repair is None:
             self.stop_as_removed()
         else:
-            self.self_repair.shell.removed()
+            self.self_repair.watch.removed()
 
     def stop_as_removed(self) -> None:
         """Stop the member, because it has learned that it was removed. Without a node, its start fails."""
@@ -225,7 +225,7 @@ class StormMember(SimulatedMember):
         self.memory.repair()
         super()._record_failure(running, error)
         if self.self_repair is not None:
-            self.self_repair.shell.failed(error)
+            self.self_repair.watch.failed(error)
             self.waits_for_directory = self.self_repair.shell.rejoins and not isinstance(error, DamageError)
 
     def _end_after_failure(self, running: Running, error: BaseException) -> None:

@@ -15,10 +15,11 @@ from unittest.mock import patch
 
 from kvorum.config.settings import Config
 from kvorum.features.scrub.scrubber import Scrubber
-from kvorum.member.integrity import shell
+from kvorum.member.integrity import start_check
 from kvorum.member.integrity.self_repair import admission, set_aside
 from kvorum.member.integrity.self_repair.admission import AdmissionNeeds
 from kvorum.member.integrity.shell import ChecksHost, IntegrityChecks
+from kvorum.member.integrity.watch import Watch
 from kvorum.member.start.bootstrap import (
     Bootstrap,
     BootstrapError,
@@ -53,7 +54,7 @@ Opened = Callable[[OpenedFiles, Callable[[str], Store], bool], None]
 def failpoints(hit: Callable[[str], None]) -> Iterator[None]:
     """Call ``hit`` at each failpoint of self-repair while the context lasts, and at no other one."""
     with ExitStack() as stack:
-        for module in (admission, set_aside, shell):
+        for module in (admission, set_aside, start_check):
             stack.enter_context(patch.object(module, "failpoint", SimpleNamespace(enabled=True, hit=hit)))
         yield
 
@@ -104,6 +105,7 @@ class SimulatedRepair:
         )
         self._log: Final = Logger((_TraceOutput(cluster, member),))
         self.shell: Final = IntegrityChecks(member.config, host, self._log)
+        self.watch: Final = Watch(self.shell)
         self._unused: OpenedFiles | None = None
         """The files while they are open, but have no node."""
         self.has_force_flag: Final = member.config.force_new_cluster
@@ -120,7 +122,7 @@ class SimulatedRepair:
         """Wait until the member may use its files, and pass them on. The process ends if that fails."""
         member, cluster = self._member, self._cluster
         try:
-            parts = await self.shell.enter(self.http)
+            parts = await start_check.StartCheck(self.shell).run(self.http)
             opened(parts, self._bootstrap.open_store, self._is_forced)
             member.start_error = ""
         except (*DISK_ERRORS, DamageError, BootstrapError) as error:
@@ -200,7 +202,7 @@ class SimulatedRepair:
         assert self._scrubber is not None, "attached before"
         tasks = running.peers.maintenance
         needs = AdmissionNeeds(tasks.removal, tasks.learners.promote, self._scrubber.verify_files)
-        self.shell.start(self.http, running.driver, running.peers.transport, needs)
+        self.watch.start(self.http, running.driver, running.peers.transport, needs)
 
     def published(self) -> None:
         """Finish the start of a member that has caught up. Raises CatchUpCheckError."""
@@ -216,6 +218,6 @@ class SimulatedRepair:
 
     async def stop(self) -> None:
         """Begin no further action."""
-        self.shell.stop()
+        self.watch.stop()
         if self._scrubber is not None:
             await self._scrubber.stop()

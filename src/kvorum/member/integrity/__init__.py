@@ -24,7 +24,9 @@ Begin with ``planner.py``.
 
 | other module | contents |
 |---|---|
-| ``shell.py`` | observes, asks the planner and carries out its actions, in a real or a simulated member |
+| ``start_check.py`` | observes, asks the planner and carries out its actions, until Raft may start |
+| ``watch.py`` | does the same while Raft runs |
+| ``shell.py`` | what those two share, in a real or a simulated member |
 | ``exchange.py`` | exchanges statuses with the other members |
 | ``inspection.py`` | describes the files of a member before Raft starts, also damaged ones |
 | ``monitor.py`` | describes a running member, and keeps other histories away from its Raft |

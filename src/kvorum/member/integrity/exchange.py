@@ -97,7 +97,6 @@ class StatusExchange:
         timeout_seconds: the election timeout, which is also the longest wait at one URL.
         own: returns this member's status.
         is_removed: returns whether this member's data says that a member was removed.
-        heard: is called at once with this member's current status and each status of another process.
     """
 
     def __init__(
@@ -107,13 +106,13 @@ class StatusExchange:
         *,
         own: Callable[[], PeerStatus],
         is_removed: Callable[[int], bool],
-        heard: Callable[[PeerStatus, PeerStatus], None],
     ) -> None:
         self._client: Final = client
         self._timeout_seconds: Final = timeout_seconds
         self.own: Final = own
         self._is_removed: Final = is_removed
-        self._heard: Final = heard
+        self.heard: Callable[[PeerStatus, PeerStatus], None] = lambda _own, _peer: None
+        """Is called at once with this member's current status and each status of another process."""
         self._callers: Final[dict[Urls, None]] = {}
         """The members with data that have contacted this one. Its flags may not list them."""
         self._listed_as: Final[dict[str, int]] = {}
@@ -209,7 +208,7 @@ class StatusExchange:
             self.waiting[peer.joins_as] = WaitingPeer(peer.name, peer.waits_for, since, now)
             if len(self.waiting) > _MAX_CALLERS:
                 del self.waiting[next(iter(self.waiting))]
-        self._heard(own, peer)
+        self.heard(own, peer)
 
     async def share_promises(self, own: PeerStatus) -> bool:
         """Replace a survey while only the logs grow. Returns False if a survey is needed."""

@@ -15,7 +15,7 @@ from kvorum.member.integrity.states import Directory
 from kvorum.member.integrity.status import RUNNING, PeerStatus, Promise, is_permanent_learner
 from kvorum.member.peer_connections import MemberTransport
 from kvorum.member.start.bootstrap import OpenedFiles
-from kvorum.server.driver import Driver
+from kvorum.server.node import Node
 
 type RunInThread = Callable[[Callable[[], None]], Awaitable[None]]
 """Runs a call that may wait for the disk."""
@@ -32,16 +32,15 @@ class Monitor:
         self,
         config: Config,
         parts: OpenedFiles,
-        driver: Driver,
+        node: Node,
         transport: MemberTransport,
         records: MemberRecords,
         seen: dict[int, Promise],
     ) -> None:
         self._config: Final = config
-        self.parts: Final = parts
-        self.driver: Final = driver
-        self.node: Final = driver.node
-        self.transport: Final = transport
+        self._parts: Final = parts
+        self.node: Final = node
+        self._transport: Final = transport
         self._records: Final = records
         self._seen: Final = seen
         self._saved = records.history(), records.peers()
@@ -53,11 +52,11 @@ class Monitor:
     @property
     def wants_vote(self) -> bool:
         """Whether the member, as a learner, asks for a promotion. Its ID tells the role that it joins for."""
-        return self._config.manages_membership and request_ids.is_self_chosen(self.parts.member_id)
+        return self._config.manages_membership and request_ids.is_self_chosen(self._parts.member_id)
 
     def describe(self, at_start: PeerStatus) -> PeerStatus:
         """Return a status with the state of the node."""
-        node, raft, cluster = self.node, self.parts.raft, self.node.cluster
+        node, raft, cluster = self.node, self._parts.raft, self.node.cluster
         current, synced, history = raft.status(), raft.synced_state, self._history.committed()
         for member_id, progress in current.progress.items():
             if progress.match and member_id != current.id:
@@ -65,7 +64,7 @@ class Monitor:
                     member_id, Promise(current.term, 0, progress.match, min(progress.match, raft.commit))
                 )
         promise = Promise(synced.term, synced.vote, 0, min(raft.commit, raft.durable_index))
-        is_connected = self.transport.connections.active_since
+        is_connected = self._transport.connections.active_since
         return with_log(at_start, history.extended(raft.entries_after(history.end)), promise).changed(
             member_id=cluster.local_id,
             cluster_id=cluster.id,
@@ -92,7 +91,7 @@ class Monitor:
         """Decide whether a process may reach Raft. If it is a member, remember its promise."""
         if not peer.member_id or peer.member_id == own.member_id or peer.cluster_id != own.cluster_id:
             return
-        gate, listed = self.parts.peer_gate, own.member(peer.member_id)
+        gate, listed = self._parts.peer_gate, own.member(peer.member_id)
         is_admitted = may_talk(own, peer, has_talked=gate.admits_run(peer.run))
         gate.judge_run(peer.run, is_admitted=is_admitted)
         # A clone has the ID of a member, but says nothing about that member.
@@ -159,10 +158,10 @@ class Monitor:
             self._saved = history, self._saved[1]
 
     def _lags_snapshot(self) -> bool:
-        raft = self.parts.raft
+        raft = self._parts.raft
         return self._saved[0].history.end < min(raft.core.log.snapshot.metadata.index, raft.durable_index)
 
     def _durable_history(self) -> SavedHistory:
-        cluster, durable = self.node.cluster, self._history.committed().until(self.parts.raft.durable_index)
+        cluster, durable = self.node.cluster, self._history.committed().until(self._parts.raft.durable_index)
         stays_learner = cluster.local is not None and is_permanent_learner(cluster.local)
         return SavedHistory(cluster.local_id, cluster.id, durable, stays_learner)

@@ -50,6 +50,7 @@ from kvorum.member.integrity.states import (
     Observation,
     ReadFiles,
     RecordState,
+    Restart,
     Start,
     StopAsRemoved,
     become,
@@ -58,6 +59,7 @@ from kvorum.member.integrity.status import FileState, PeerStatus
 
 STALE_LEADER_AGE: Final = 3.0
 """Election timeouts after which a leader without a quorum has stepped down, and an election has ended."""
+FIRST: Final = become(DataState.UNREAD)
 
 
 def decide(state: DataState, seen: Observation) -> Decision:
@@ -78,6 +80,24 @@ def decide(state: DataState, seen: Observation) -> Decision:
         decision = plan_start.decide(state, seen, evidence)
     _check(state, seen, evidence, decision)
     return decision
+
+
+def after_admission(state: DataState, fault: str = "") -> Decision:
+    """Decide for a member whose ``Join`` or ``TakeId`` has succeeded."""
+    if state in WITH_RAFT:
+        return become(DataState.ENDED, RecordState(FileState.DAMAGED, fault), Restart(fault))
+    return become(state if state is DataState.ENDED else DataState.RUNNING)
+
+
+def after_failure(
+    state: DataState, error: str, *, is_replaced: bool, is_damage: bool, may_repair: bool
+) -> Decision:
+    """Decide for a member whose Raft cannot continue. Without a ``Restart``, its process exits."""
+    if is_replaced:  # after an exit, a supervisor would start it on the other files (rule 5)
+        return become(DataState.ENDED, Restart(error))
+    if is_damage and may_repair:
+        return become(DataState.ENDED, RecordState(FileState.DAMAGED, error), Restart(error))
+    return become(state)
 
 
 def _without_unrelated_clusters(seen: Observation) -> Observation:

@@ -45,6 +45,10 @@ def listed_members(config: Config) -> dict[str, tuple[str, ...]]:
     return {name: tuple(map(str, urls)) for name, urls in listed.items()}
 
 
+def listed_peer_urls(config: Config) -> list[tuple[str, ...]]:
+    return [urls for name, urls in listed_members(config).items() if name != config.name]
+
+
 def has_fixed_peer_url(config: Config) -> bool:
     """Return whether the operator has chosen the member's peer URL, so that other members may know it."""
     return config.is_given("initial-advertise-peer-urls") and all(

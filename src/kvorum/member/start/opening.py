@@ -13,7 +13,9 @@ from kvorum.member.integrity.exchange import IDLE_CONNECTION_TIMEOUTS
 from kvorum.member.integrity.records import FileSystem
 from kvorum.member.integrity.report import RepairReporter
 from kvorum.member.integrity.shell import ChecksHost, IntegrityChecks
+from kvorum.member.integrity.start_check import StartCheck
 from kvorum.member.integrity.waiting import Waiting
+from kvorum.member.integrity.watch import Watch
 from kvorum.member.migrate import import_etcd_member
 from kvorum.member.start.bootstrap import Bootstrap, JoinedCluster, OpenedFiles
 from kvorum.member.start.directories import make_private
@@ -71,6 +73,7 @@ class Opening:
             open_files=self._open_files,
         )
         self.checks: Final = IntegrityChecks(config, host, log)
+        self.watch: Final = Watch(self.checks)
         self.report: Final = RepairReporter(config, self.checks)
         security = starting.security
         self.expiry: Final = ExpiryMonitor(
@@ -91,7 +94,7 @@ class Opening:
         make_private(config.data_dir, Logger(()), synced=not config.unsafe_no_fsync)
         ports.serve_peers()
         ports.serve_metrics()
-        return await self.checks.enter(ports.peer_http)
+        return await StartCheck(self.checks).run(ports.peer_http)
 
     async def _open_files(self, config: Config, joined: JoinedCluster | None) -> OpenedFiles:
         check_leftovers(config)
@@ -129,5 +132,5 @@ class Opening:
         """End all questions to other members."""
         self.end_waiting()
         self.expiry.stop()
-        self.checks.stop()
+        self.watch.stop()
         self._client.close()

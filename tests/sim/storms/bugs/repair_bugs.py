@@ -10,8 +10,9 @@ from kvorum.member.integrity.monitor import Monitor
 from kvorum.member.integrity.records import MemberRecords
 from kvorum.member.integrity.self_repair import admission_planner
 from kvorum.member.integrity.self_repair.set_aside import SetAside
-from kvorum.member.integrity.shell import IntegrityChecks
+from kvorum.member.integrity.start_check import StartCheck
 from kvorum.member.integrity.status import Promise
+from kvorum.member.integrity.watch import Watch
 from kvorum.raft.rawnode import RawNode
 from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import do_nothing
@@ -45,7 +46,7 @@ REPAIR_BUGS: Final = {
     ),
     "ignore-witnesses": _bug(
         "a member continues under its ID although another one knows that it had a longer log",
-        ((Promise, "broken_by", always_false), (IntegrityChecks, "_has_lost_entries", always_false)),
+        ((Promise, "broken_by", always_false), (Watch, "_has_lost_entries", always_false)),
         ("lost-promise", "full-strength"), 20, _storm("volume_snapshot", seconds=20.0),
     ),
     "former-leader-returns-at-once": _bug(
@@ -65,7 +66,7 @@ REPAIR_BUGS: Final = {
     ),
     "force-by-itself": _bug(
         "a member that reaches no other one at its start continues alone",
-        ((IntegrityChecks, "_read_files", patches.force_when_alone),),
+        ((StartCheck, "_read_files", patches.force_when_alone),),
         ("forced-quorum",), 10, _storm(faults=("blackout",), fault_seconds=3.0),
     ),
     "force-again": _bug(
@@ -118,7 +119,7 @@ REPAIR_BUGS: Final = {
     ),
     "stay-a-learner": _bug(
         "a member that has joined never asks for its promotion",
-        ((IntegrityChecks, "_change_role", patches.skip_coroutine),),
+        ((Watch, "_ask_for_promotion", patches.skip_coroutine),),
         ("full-strength",), 10, _storm("wipe", seconds=5.0, think_seconds=2.0),
     ),
 }  # fmt: skip

@@ -5,7 +5,7 @@ from typing import Any
 
 from kvorum.member.integrity.monitor import Monitor
 from kvorum.member.integrity.records import FileCondition, LastStart, MemberRecords
-from kvorum.member.integrity.shell import IntegrityChecks
+from kvorum.member.integrity.start_check import StartCheck
 from kvorum.member.integrity.states import ReadFiles
 from kvorum.member.integrity.status import FileState, PeerStatus
 from kvorum.sim.bugs.bug_patches import Function
@@ -53,10 +53,11 @@ def ignore_archive(original: Function) -> Function:
 def force_when_alone(original: Function) -> Function:
     """Continue as a cluster of one member if no other one answers."""
 
-    async def read_files(repair: IntegrityChecks, action: ReadFiles) -> None:
+    async def read_files(check: StartCheck, action: ReadFiles) -> None:
+        repair = check._checks
         addresses, _ = repair.records.peers()
         is_alone = addresses and not (await repair.exchange.ask_all(addresses)).statuses
-        await original(repair, ReadFiles(is_forced=True) if is_alone else action)
+        await original(check, ReadFiles(is_forced=True) if is_alone else action)
 
     return read_files
 
