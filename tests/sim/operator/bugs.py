@@ -49,7 +49,7 @@ def _ignore_damage(original: Function) -> Function:
 def _ignore_nobody(original: Function) -> Function:
     def heard(self: monitor.Monitor, *statuses: object) -> None:
         original(self, *statuses)
-        self.parts.peer_gate.ignored.clear()
+        self._parts.peer_gate.ignored.clear()
 
     return heard
 
