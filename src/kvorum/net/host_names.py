@@ -2,7 +2,8 @@
 
 The event loop looks up two names at once (uvloop) or a few. A lookup without an answer takes ten seconds, and
 goes on when its caller has given up. uvloop even ends the process if it cannot start its threads. Here each
-lookup has its own thread, and concurrent lookups of the same name share one, as in Go.
+lookup has its own thread, and concurrent lookups of the same name share one, as in Go. If that one is slow,
+a new caller asks again, because the name server may work by now. All of them get the first result.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from math import inf
 from typing import Any, Final, Protocol, cast
 
 MAX_LOOKUPS: Final = 500
@@ -30,8 +32,12 @@ class Connect(Protocol):
 _NEXT_ADDRESS_SECONDS: Final = 0.3
 """How long a new connection waits for one address before it also tries the next (Go: the same)."""
 
-_running: Final[dict[tuple[object, ...], asyncio.Future[Any]]] = {}
-"""The lookups by event loop, function and arguments. The result may be an exception."""
+_SHARED_SECONDS: Final = 1.0
+"""For so long, new callers only wait for a lookup that is running."""
+
+_running: Final[dict[tuple[object, ...], tuple[asyncio.Future[Any], float]]] = {}
+"""By event loop, function and arguments: the result or exception, and when its newest thread has begun."""
+_threads: Final[set[threading.Thread]] = set()
 
 
 async def addresses(host: str, port: int) -> list[tuple[Any, ...]]:
@@ -158,21 +164,37 @@ async def look_up[T](function: Callable[..., T], *arguments: object) -> T:
     """Call a function that may wait for a name server. Raises what it raises, or OSError."""
     loop = asyncio.get_running_loop()
     key = (loop, function, arguments)
-    lookup = _running.get(key)
-    if lookup is None:
-        if len(_running) >= MAX_LOOKUPS:
-            raise OSError("too many lookups of host names")
-        lookup = _running[key] = loop.create_future()
-        try:
-            threading.Thread(target=_work, args=(key, lookup, function, arguments), daemon=True).start()
-        except RuntimeError as error:  # the machine has too many processes
-            del _running[key]
-            raise OSError(str(error)) from None
+    lookup, began = _running.get(key, (None, -inf))
+    if lookup is None or lookup.done():
+        lookup = loop.create_future()
+        _start(key, lookup, function, arguments)
+    elif loop.time() - began >= _SHARED_SECONDS and len(_threads) < MAX_LOOKUPS // 2:
+        with suppress(OSError):
+            _start(key, lookup, function, arguments)
     await asyncio.wait((lookup,))  # unlike `await lookup`, this does not cancel it for the other callers
     result = lookup.result()
     if isinstance(result, Exception):
         raise result
     return cast("T", result)
+
+
+def _start[T](
+    key: tuple[object, ...],
+    lookup: asyncio.Future[Any],
+    function: Callable[..., T],
+    arguments: tuple[object, ...],
+) -> None:
+    if len(_threads) >= MAX_LOOKUPS:
+        raise OSError("too many lookups of host names")
+    thread = threading.Thread(target=_work, args=(key, lookup, function, arguments), daemon=True)
+    _running[key] = lookup, lookup.get_loop().time()
+    _threads.add(thread)
+    try:
+        thread.start()
+    except RuntimeError as error:  # the machine has too many processes
+        _running.pop(key, None)
+        _threads.discard(thread)
+        raise OSError(str(error)) from None
 
 
 def _work[T](
@@ -186,6 +208,13 @@ def _work[T](
         result = function(*arguments)
     except Exception as error:
         result = error
-    del _running[key]  # here, because the loop may be closed
+    _threads.discard(threading.current_thread())
+    if _running.get(key, (None,))[0] is lookup:  # here, because the loop may be closed
+        _running.pop(key, None)
     with suppress(RuntimeError):  # the loop is closed
-        lookup.get_loop().call_soon_threadsafe(lookup.set_result, result)
+        lookup.get_loop().call_soon_threadsafe(_finish, lookup, result)
+
+
+def _finish(lookup: asyncio.Future[Any], result: object) -> None:
+    if not lookup.done():
+        lookup.set_result(result)

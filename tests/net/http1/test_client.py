@@ -164,6 +164,51 @@ def test_a_request_takes_an_earlier_connection_attempt_or_its_own(run: Run, work
     run(talk())
 
 
+@pytest.mark.parametrize("keeps_dialing", [False, True])
+def test_a_kept_connection_serves_until_a_new_dial_has_ended(run: Run, keeps_dialing: bool) -> None:
+    async def talk() -> None:
+        async with serving() as (url, wrong), serving() as (corrected, right):
+            may_connect, ports = asyncio.Event(), [int(url.port)]
+            may_connect.set()
+
+            async def connect(protocol: Any, host: str, *_: Any) -> Any:
+                await may_connect.wait()
+                return await host_names.connect(protocol, host, ports[-1])
+
+            right.route("GET", "/right", echo)
+            async with asking(connect=connect, connect_seconds=60, keeps_dialing=keeps_dialing) as client:
+                await client.get(url, "/right")
+                ports.append(int(corrected.port))
+                may_connect.clear()
+                client.redial()
+                assert (await client.get(url, "/right")).status == 404
+                may_connect.set()
+                async with asyncio.timeout(30):
+                    while (await client.get(url, "/right")).status != 200 or wrong.connections:
+                        pass
+                assert len(right.connections) == 1
+
+    run(talk())
+
+
+def test_a_lookup_that_hangs_does_not_hide_a_later_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    over, calls = threading.Event(), []
+    monkeypatch.setattr("kvorum.net.host_names._SHARED_SECONDS", 0)
+
+    def look_up() -> int:
+        calls.append(None)
+        return len(calls) if len(calls) > 1 else over.wait()
+
+    async def twice() -> list[int]:
+        async with asyncio.timeout(30):
+            return await asyncio.gather(host_names.look_up(look_up), host_names.look_up(look_up))
+
+    try:
+        assert asyncio.run(twice()) == [2, 2]
+    finally:
+        over.set()
+
+
 def test_without_keep_alive_each_request_has_its_connection(run: Run) -> None:
     async def talk() -> None:
         async with serving() as (url, http), asking(keep_alive=False) as client:

@@ -199,7 +199,7 @@ class HttpClient:
     ) -> None:
         self._keeps_dialing: Final = keeps_dialing
         self._dialing: Final[dict[Url, asyncio.Task[ClientConnection | str]]] = {}
-        """For each address, an attempt whose request has ended."""
+        """For each address, an attempt for the next request: that of an earlier one, or of ``redial``."""
         self._connect_tcp: Final = connect
         self._tls: Final = ClientTls.of(tls) if isinstance(tls, ssl.SSLContext) else tls
         self._keep_alive: Final = keep_alive
@@ -321,7 +321,8 @@ class HttpClient:
             connection = self._take_idle(key) if may_retry else None
             is_fresh = connection is None
             if connection is None:
-                dial = self._continue_dialing if may_retry and self._keeps_dialing else self._connect
+                may_continue = may_retry and (self._keeps_dialing or key in self._dialing)
+                dial = self._continue_dialing if may_continue else self._connect
                 async with asyncio.timeout_at(None if until is None else until.when):
                     connection = await dial(key)
             connection.set_deadline(until)
@@ -359,6 +360,15 @@ class HttpClient:
         else:
             self._drop(connection)
 
+    def redial(self) -> None:
+        """Replace the kept connections, because their names or addresses may lead elsewhere by now.
+
+        Each one serves until the new attempt has ended, so that a slow handshake fails no request.
+        """
+        for key, idle in self._idle.items():
+            if idle and key not in self._dialing:
+                self._dialing[key] = asyncio.create_task(self._attempt(key))
+
     def close(self) -> None:
         """Drop every connection. Running exchanges fail."""
         while self._dialing:
@@ -378,9 +388,9 @@ class HttpClient:
     # --- within -------------------------------------------------------------------------------------------
 
     def _take_idle(self, key: Url) -> ClientConnection | None:
-        idle = self._idle.get(key)
+        idle, is_replaced = self._idle.get(key), key in self._dialing and self._dialing[key].done()
         while idle:
-            if (connection := idle.pop()).usable:
+            if (connection := idle.pop()).usable and not is_replaced:
                 return connection
             self._drop(connection)
         return None
