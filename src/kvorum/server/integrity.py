@@ -89,7 +89,9 @@ _REPLACED: Final = "it is replaced"
 _AGREES: Final = "a scrub finds the same data on a majority, or it is replaced"
 
 TABLE: Final[Mapping[Cause, Rule]] = {
-    Cause.UNCHECKED: Rule(_NOTHING, "", "", "they have responded, or after an election timeout"),
+    Cause.UNCHECKED: Rule(
+        _NOTHING, "", "", "its leader or all peers have responded, or after an election timeout"
+    ),
     Cause.EMPTY: Rule(_NOTHING, "join", _JOIN, "the silent members respond"),
     Cause.EMPTIED: Rule(_NOTHING, "emptied", _REPAIR, "its files return, or it is replaced"),
     Cause.COPY: Rule(_NOTHING, "copy", "", "a quorum runs, all voters respond, or you confirm the copy"),

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.discovery.srv import LookupFailedError, Resolver
+from kvorum.base.urls import parse_url
+from kvorum.cluster.discovery.srv import LookupFailedError, MemberLookup, Resolver
 from tests.cluster.discovery.conftest import Members, check_cluster
 from tests.support import process
 from tests.support.certificates import Authority
@@ -74,6 +75,38 @@ def test_members_and_endpoints(members: Members) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.slow
+@pytest.mark.parametrize("mistake", ["a wrong port", "a name that does not resolve yet"])
+def test_a_waiting_founder_follows_corrected_records(members: Members, mistake: str) -> None:
+    cluster = [
+        members.make(process.kvorum(), name, "--discovery-srv=example.test") for name in ("a", "b", "c")
+    ]
+    service = "_etcd-server._tcp.example.test."
+    right, wrong = zone(service, cluster), zone(service, cluster)
+    is_port = mistake == "a wrong port"
+    wrong[service]["SRV"][2][2:] = (
+        (free_port(), "localhost.") if is_port else (cluster[2].peer_port, "c.test.")
+    )
+    with DnsServer(wrong) as server:
+        for member in cluster:
+            member.env.update(server.environment)
+        cluster[0].start(wait=False).wait_log("waits to join")
+        server.update(right)
+        for member in cluster[1:]:
+            member.start(wait=False)
+        check_cluster(cluster)
+
+
+def test_a_known_member_stays_listed_while_its_name_does_not_resolve() -> None:
+    """Otherwise a failure of DNS would let the others found a cluster without it."""
+    records = {"_etcd-server._tcp.example.test.": {"SRV": [[0, 0, 1, "localhost."], [0, 0, 2, "lost.test."]]}}
+    own, lost = parse_url("http://localhost:1"), parse_url("http://lost.test:2")
+    with DnsServer(records | HOSTS) as server:
+        for known, count in (((), 1), ((lost,), 2)):
+            lookup = MemberLookup(Resolver(server.environment), "example.test", "a", [own], known)
+            assert len(asyncio.run(lookup.look("etcd-server", "http")).nodes) == count
+
+
 def test_members_with_tls(members: Members, tmp_path: Path) -> None:
     authority = Authority(tmp_path / "tls")
     pair = authority.issue("peer", hosts=("localhost",))

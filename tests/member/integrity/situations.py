@@ -61,7 +61,7 @@ def decision(own, *peers, callers=(), earlier=(), silent="", state=None, age=100
     """Return the next state with the actions, and what they say."""
     seen = Observation(
         own=own,
-        peers=[replace(peer, address=peer.peer_urls[0]) for peer in peers],
+        peers=[replace(peer, address=peer.address or peer.peer_urls[0]) for peer in peers],
         callers=[replace(peer, address=peer.peer_urls[0]) for peer in callers],
         earlier=[replace(peer, address=peer.peer_urls[0]) for peer in earlier],
         silent={(url(host),): "timeout" for host in silent},

@@ -5,14 +5,14 @@ from dataclasses import replace
 import pytest
 
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.integrity import states
+from kvorum.member.integrity import planner, states
 from kvorum.member.integrity.comparison import may_talk
 from kvorum.member.integrity.history import EMPTY, LogMark
-from kvorum.member.integrity.states import DataState
+from kvorum.member.integrity.states import DataState, Observation
 from kvorum.member.integrity.status import FOREIGN, FileState, Promise
 from kvorum.server.integrity import TABLE, Cause
 from tests.member.integrity import situations
-from tests.member.integrity.situations import IDS, example, founder, listing, runs, starts, url
+from tests.member.integrity.situations import IDS, example, forced, founder, listing, runs, starts, url
 
 CLUSTER = 7
 QUORUM = runs("a", "a"), runs("b", "a")
@@ -44,6 +44,7 @@ def knowing(statuses, members, **fields):
 LATE_C = *listing("ab"), MemberInfo(IDS["c"], (url("c"),), "c")
 NEW_C = *listing("ab"), MemberInfo(9, (url("c"),))
 NEW_D = *listing(), MemberInfo(9, (url("d"),))
+LEARNER_D = *listing(), replace(NEW_D[-1], is_learner=True)
 A, B = knowing(QUORUM, LATE_C)
 RESTORED = {"is_restored": True, "marks": (LogMark(3, 1, 555),)}
 SAW_MORE_OF_C = runs("a", "a", seen={IDS["c"]: Promise(2, 0, 10, 10)})
@@ -194,6 +195,23 @@ EXAMPLES = [
     example("a learner is no confirmation", "EMPTY Wait",
             empty("c"), A, runs("d", members=LATE_C), silent="b"),
 
+    # An address is wrong, or has been.
+    example("one process does not count for two founders", "EMPTY Wait",
+            empty("a"), empty("c", address=url("b")), says="http://b:2380 does not respond"),
+    example("nor with --auto-join", "EMPTY Wait", empty("a"), empty("c", address=url("b"), may_found=True),
+            auto_join=True, repairs=True, says="http://b:2380 does not respond"),
+    example("an address that leads to itself does not give it that member's ID", "EMPTIED Wait",
+            empty("c"), *knowing(QUORUM, (replace(LATE_C[1], client_urls=()), *listing("ac"))),
+            only_joins=True, aliases=[url("b")], says="member 3 has"),
+    example("a live quorum outweighs an earlier response from another history", "EMPTY TakeId",
+            empty("d"), *knowing(QUORUM, LEARNER_D), only_joins=True, silent="c",
+            earlier=[runs("c", cluster_id=8, members=NEW_D)]),
+    example("but not one from its own", "EMPTIED Wait",
+            empty("d"), *knowing(QUORUM, LEARNER_D), only_joins=True, silent="c",
+            earlier=[runs("c", members=NEW_D, seen={9: Promise(2, 1)})]),
+    example("an earlier response is not given as the cause", "EMPTY Wait", empty("a"), empty("b"),
+            earlier=[empty("c", founds=8)], silent="c", says="http://c:2380 does not respond"),
+
     # It has files.
     example("intact files need no peer", "RUNNING Start", starts("c"), silent="ab", age=0),
     example("a rolled-back member records what a peer has seen", "UNCONFIRMED RecordState",
@@ -325,3 +343,25 @@ SERVING_SINCE_RESTORE = runs("a", "a", members=LATE_C, is_restored=True)
 )
 def test_a_restored_member_ignores_peers_that_remember_it_from_before(own, peer, expected):
     assert may_talk(own, peer, has_talked=False) is expected
+
+
+@pytest.mark.parametrize(
+    ("own", "peers", "silent", "expected"),
+    [
+        pytest.param(starts("c"), [runs("a", "a")], "bd", True, id="its leader"),
+        pytest.param(starts("c"), [runs("a", "a")], "bc", True, id="its own address is silent"),
+        pytest.param(starts("c"), [runs("a", "a", connected=(3,))], "b", True, id="an old connection"),
+        pytest.param(starts("c"), [runs("a", "a", connected=(3,))], "bc", False, id="it may be a clone"),
+        pytest.param(starts("c"), [runs("a", **ETCD), runs("b", "a")], "d", True, id="etcd leads"),
+        pytest.param(starts("c"), [runs("b", "a")], "a", False, id="only a follower"),
+        pytest.param(starts("c"), [runs("a")], "b", False, id="no leader"),
+        pytest.param(starts("c", term=3), [runs("a", "a")], "b", False, id="a deposed leader"),
+        pytest.param(starts("c"), [forced("a")], "b", False, id="another history"),
+        pytest.param(starts("c", end=8), [SAW_MORE_OF_C], "b", False, id="a loss"),
+        pytest.param(starts("c", "copy"), QUORUM, "d", False, id="a copy"),
+    ],
+)
+def test_only_intact_files_beside_their_leader_need_no_more_responses(own, peers, silent, expected):
+    responses = [replace(peer, address=peer.peer_urls[0]) for peer in peers]
+    seen = Observation(own=own, peers=responses, silent={(url(host),): "pending" for host in silent})
+    assert planner.needs_no_more_responses(DataState.CHECKING, seen) is expected

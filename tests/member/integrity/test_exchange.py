@@ -10,7 +10,7 @@ import pytest
 
 from kvorum.member.integrity.exchange import StatusExchange
 from kvorum.member.integrity.status import FOREIGN
-from tests.member.integrity.test_planner import runs, url
+from tests.member.integrity.situations import empty, runs, url
 from tests.member.test_idle_cost import Counting
 
 
@@ -36,6 +36,15 @@ class Network:
         if address in self.hanging:
             raise TimeoutError
         return self.exchanges[address].answer(SimpleNamespace(body=body))
+
+    def put(self, host, status):
+        self.statuses[url(host)] = status
+        self.exchanges[url(host)] = self._exchange(url(host))
+
+    def survey(self, asker, hosts):
+        """Return the names of those that respond."""
+        responses = asyncio.run(self.exchanges[url(asker)].survey([(url(host),) for host in hosts]))
+        return sorted(status.name for status in responses.statuses)
 
     def requests_in(self, rounds):
         self.requests = 0
@@ -141,3 +150,67 @@ def test_a_status_without_a_run_is_never_evidence():
 
     network.get = members
     assert asyncio.run(network.exchanges[url("a")].ask([url("b")])).state == FOREIGN
+
+
+def led_to_another_cluster():
+    """Return a network in which the empty member x has learned of a and b through the address y."""
+    network = Network()
+    network.put("c", runs("c", "a", joins_as=3))
+    network.put("x", empty("x", joins_as=4))
+    network.exchanges[url("y")] = network.exchanges[url("a")]
+    assert [network.survey("x", "y") for _ in range(2)][-1] == ["a", "b", "c"]
+    return network
+
+
+def test_a_cluster_that_was_found_through_a_wrong_address_is_forgotten():
+    network = led_to_another_cluster()
+    network.put("y", empty("y", joins_as=5))
+    assert [network.survey("x", "y") for _ in range(2)][-1] == ["y"]
+
+
+def test_a_cluster_is_not_forgotten_while_the_address_is_silent():
+    network = led_to_another_cluster()
+    network.hanging = {url("y")}
+    assert [network.survey("x", "y") for _ in range(3)][-1] == ["a", "b", "c"]
+
+
+def test_nor_if_it_lists_a_member_that_has_been_emptied():
+    network = led_to_another_cluster()
+    network.put("a", empty("a", joins_as=5))
+    assert [network.survey("x", "a") for _ in range(3)][-1] == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_an_address_is_an_alias_only_while_it_leads_to_the_member_itself(is_silent):
+    network = Network()
+    network.put("x", empty("x", joins_as=4))
+    own = network.exchanges[url("y")] = network.exchanges[url("x")]
+    network.survey("x", "y")
+    assert list(own.aliases) == [url("y")]
+    network.put("y", empty("y", joins_as=5))
+    network.hanging = {url("y")} if is_silent else set()
+    network.survey("x", "y")
+    assert not own.aliases
+
+
+def test_a_survey_ends_soon_after_the_responses_that_are_enough():
+    network, selector = Network(), Counting()
+    network.put("c", runs("c", "a", joins_as=3))
+    delays, post = {url("a"): 0.3, url("b"): 0.35, url("y"): 1, url("z"): 1}, network.post
+
+    async def delayed(address, *arguments, **options):
+        await asyncio.sleep(delays[address])
+        return await post(address, *arguments, **options)
+
+    async def survey():
+        began, selector.is_skipping, network.post = selector.now, True, delayed
+        found = await network.exchanges[url("c")].survey(
+            [(one,) for one in delays], lambda some: some.statuses
+        )
+        assert [one.name for one in found.statuses] == ["a", "b"], "a slightly slower witness is heard"
+        assert list(found.silent) == [(url("y"),), (url("z"),)]
+        return selector.now - began
+
+    with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selector)) as runner:
+        runner.get_loop().time = lambda: selector.now
+        assert runner.run(survey()) == pytest.approx(0.4, abs=0.02)

@@ -94,7 +94,7 @@ class SimulatedRepair:
         host = ChecksHost(
             client=HttpClient(tls=cast("ClientTls", cluster.tls), connect=connect_to_member),
             files=member.volume.files,
-            find_members=partial(find_members, log=silent_log()),
+            find_members=find_members,
             new_id=lambda: 1 + member.machine.dice.getrandbits(63),
             run_in_thread=partial(process.run_in_executor, None),
             archive_obstacle=self._archive_obstacle,

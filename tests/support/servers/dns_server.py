@@ -1,8 +1,8 @@
 """A name server on loopback in a separate process (``python -m tests.support.servers.dns_server``).
 
 It serves UDP and TCP. The zone is JSON on the command line. It maps a name to ``SRV`` records (priority,
-weight, port, target) and ``A`` records. Queries and responses are logged to stderr. The server ends when its
-standard input closes.
+weight, port, target) and ``A`` records. Queries and responses are logged to stderr. Each line on its standard
+input changes the zone, and the server ends when that closes.
 """
 
 import json
@@ -74,7 +74,8 @@ def serve(zone: Zone) -> None:
                 threading.Thread(target=server.serve_forever, daemon=True).start()
             sys.stdout.write(f"{port}\n")
             sys.stdout.flush()
-            sys.stdin.read()
+            for line in sys.stdin:
+                zone.update(json.loads(line))
 
 
 @final
@@ -101,6 +102,11 @@ class DnsServer:
     def __exit__(self, *_: object) -> None:
         assert self._process is not None
         self._process.communicate(timeout=20)
+
+    def update(self, records: Zone) -> None:
+        """Replace the records of some names, in a moment."""
+        assert self._process is not None
+        print(json.dumps(records), file=self._process.stdin, flush=True)
 
     @property
     def environment(self) -> dict[str, str]:

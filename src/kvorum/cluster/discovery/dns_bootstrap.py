@@ -26,6 +26,8 @@ async def fetch_members(config: Config, log: Logger, environment: Mapping[str, s
 async def prepare_initial_cluster(config: Config, log: Logger, environment: Mapping[str, str]) -> Config:
     """Return the configuration with the members in the SRV records. This member must be among them.
 
+    For a repeated lookup, ``initial_cluster`` is the last result. No failure of DNS takes a member from it.
+
     Raises:
         ConfigError: There are no such records.
     """
@@ -47,7 +49,10 @@ async def _look_up(config: Config, log: Logger, environment: Mapping[str, str]) 
         names = Resolver(environment)
     except LookupFailedError as error:
         raise ConfigError(f"error setting up initial cluster: {error}") from None
-    lookup = MemberLookup(names, config.discovery_srv, config.name, config.advertise_peer_urls)
+    known = (
+        [url for urls in config.initial_members().values() for url in urls] if config.initial_cluster else []
+    )
+    lookup = MemberLookup(names, config.discovery_srv, config.name, config.advertise_peer_urls, known)
     for scheme in ("https", "http"):
         service = service_name("etcd-server", config.discovery_srv_name, scheme)
         nodes: list[str] = []
@@ -55,6 +60,8 @@ async def _look_up(config: Config, log: Logger, environment: Mapping[str, str]) 
         try:
             part = await lookup.look(service, scheme)
         except LookupFailedError as error:
+            if any(url.scheme == scheme for url in known):
+                raise ConfigError(str(error)) from None
             problem = error
             problems.append(str(error))
         else:

@@ -147,9 +147,15 @@ class DnsCluster:
 
 @final
 class MemberLookup:
-    """Looks up the members of a domain. ``advertised`` are this member's own peer URLs."""
+    """Looks up the members of a domain. ``advertised`` are this member's own peer URLs.
 
-    def __init__(self, names: NameService, domain: str, name: str, advertised: Sequence[Url]) -> None:
+    A record whose name does not resolve is left out, as in etcd, unless it is ``known`` from before.
+    """
+
+    def __init__(
+        self, names: NameService, domain: str, name: str, advertised: Sequence[Url], known: Sequence[Url] = ()
+    ) -> None:
+        self._known: Final = known
         self._names: Final = names
         self._domain: Final = domain
         self._name: Final = name
@@ -176,11 +182,12 @@ class MemberLookup:
         self, found: DnsCluster, own: Mapping[str, Url], target: SrvTarget, scheme: str, service: str
     ) -> str:
         """Add one record. Return an error text if the record is not usable."""
+        url, advertised = Url(scheme, join_host_port(target.host.removesuffix("."), target.port)), None
         try:
             advertised = own.get(await self._tcp_address(target.host, str(target.port)))
         except LookupFailedError as error:
-            return str(error)
-        url = Url(scheme, join_host_port(target.host.removesuffix("."), target.port))
+            if url not in self._known:
+                return str(error)
         if advertised is not None and advertised.scheme != scheme:
             return (
                 f"bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer"

@@ -10,6 +10,7 @@ learns what the others have promised. One request between two members serves bot
 import asyncio
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
+from math import inf
 from typing import Final, NamedTuple, final
 
 from kvorum.cluster.conf_changes import MemberInfo
@@ -26,15 +27,13 @@ from kvorum.member.integrity.status import (
     JoinRequest,
     PeerStatus,
     Promise,
+    Urls,
 )
 from kvorum.member.start.joining import fetch_cluster
+from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
 from kvorum.runtime.timers import next_period
 from kvorum.server.maintenance import peer_hashes
-from kvorum.server.maintenance.peer_hashes import PeerRequests
-
-type Urls = tuple[str, ...]
-"""The peer URLs of one member."""
 
 _MAX_CALLERS: Final = 32
 _IDLE_SURVEYS: Final = 10
@@ -43,6 +42,9 @@ IDLE_CONNECTION_TIMEOUTS: Final = 1.5 * _IDLE_SURVEYS
 """Election timeouts for which an unused connection is kept, so that a survey needs no TLS handshake."""
 _OVERDUE_TIMEOUTS: Final = 1.02
 """Election timeouts after a peer's request at which its next one is overdue. Timers and networks jitter."""
+_GRACE_TIMEOUTS: Final = 0.1
+"""Election timeouts for which slower peers are still heard once the responses are enough."""
+_REDIAL_TIMEOUTS: Final = 0.5
 _MAX_TEXT: Final = 500
 """The longest part of a refusal that is shown, because any server may have sent it."""
 
@@ -59,6 +61,10 @@ class Responses(NamedTuple):
     """The members that gave no status, each with the reason."""
     callers: Sequence[PeerStatus] = ()
     """The statuses from addresses that the member knows only because it was called from there."""
+
+
+type IsEnough = Callable[[Responses], bool]
+"""Returns whether an exchange may end, although some of the members that seem silent may still respond."""
 
 
 class WaitingPeer(NamedTuple):
@@ -89,6 +95,23 @@ def _addresses_in(statuses: Iterable[PeerStatus]) -> list[Urls]:
     return [member.peer_urls for status in statuses for member in status.members]
 
 
+def _linked(statuses: Sequence[PeerStatus], given: Iterable[Urls]) -> Sequence[PeerStatus]:
+    """Return the statuses that member lists link to the given addresses, or all if those are silent.
+
+    The members of a cluster list each other, so one wrong response would otherwise lead to them for ever.
+    """
+    urls, linked = set[str]().union(*given), list[PeerStatus]()
+    if not any(peer.address in urls for peer in statuses):
+        return statuses
+    for _ in statuses:
+        for peer in statuses:
+            named = {peer.address}.union(peer.peer_urls, *_addresses_in([peer]))
+            if peer not in linked and not named.isdisjoint(urls):
+                linked.append(peer)
+                urls |= named
+    return linked
+
+
 @final
 class StatusExchange:
     """This member's side of the exchange.
@@ -101,7 +124,7 @@ class StatusExchange:
 
     def __init__(
         self,
-        client: PeerRequests,
+        client: HttpClient,
         timeout_seconds: float,
         *,
         own: Callable[[], PeerStatus],
@@ -122,6 +145,7 @@ class StatusExchange:
         self._healthy_as: PeerStatus | None = None
         """This member's status at the last survey, if all was healthy and no peer has changed since."""
         self._skipped = 0
+        self._dialed_at = -inf
         self._told: dict[str, Promise] = {}
         """By address, this member's last promise that a peer has received."""
         self._will_call: Final[dict[str, asyncio.TimerHandle]] = {}
@@ -131,8 +155,8 @@ class StatusExchange:
         self._resting: asyncio.Future[None] | None = None
         self._just_failed: dict[str, str] = {}
         """Why addresses gave ``share_promises`` no response. The survey must not wait for them again."""
-        self.aliases: Final[list[str]] = []
-        """The URLs at which this process has reached itself, although its flags spell them differently."""
+        self.aliases: Final[dict[str, None]] = {}
+        """The URLs at which this process last reached itself, although its flags spell them differently."""
         self.waiting: Final[dict[int, WaitingPeer]] = {}
         """By ``joins_as``, the most recently heard one last."""
         self.skipped_revision = 0
@@ -234,7 +258,14 @@ class StatusExchange:
                 self._healthy_as = None
         return self._healthy_as is not None
 
-    async def survey(self, known: Sequence[Urls]) -> Responses:
+    def redial(self) -> None:
+        """Let the next survey use new connections. A kept one may be from when an address was wrong."""
+        now = asyncio.get_running_loop().time()
+        if now >= self._dialed_at + _REDIAL_TIMEOUTS * self._timeout_seconds:
+            self._dialed_at = now
+            self._client.redial()
+
+    async def survey(self, known: Sequence[Urls], is_enough: IsEnough | None = None) -> Responses:
         """Ask the known addresses and the callers. Without a leader, also ask the members that they list."""
         own, called_from = self.own(), list(self._callers)
         self._skipped = (self._skipped + 1) % _IDLE_SURVEYS if own == self._healthy_as else 0
@@ -243,9 +274,9 @@ class StatusExchange:
         self._healthy_as, others = own, called_from.copy()
         failed, self._just_failed = self._just_failed, {}
         if not own.leader:
-            known = [*known, *_addresses_in(self.last.statuses)]
+            known = [*known, *_addresses_in(_linked(self.last.statuses, [*known, *called_from]))]
             others += _addresses_in(caller for caller in self.last.callers if caller_counts(own, caller))
-        statuses, silent, _ = await self.ask_all([*known, *others], failed)
+        statuses, silent, _ = await self.ask_all([*known, *others], failed, is_enough)
 
         known_urls = {url for urls in known for url in urls}
         peers = [peer for peer in statuses if peer.address in known_urls or self._awaits_return(own, peer)]
@@ -294,13 +325,33 @@ class StatusExchange:
             if listing.isdisjoint(urls) and not may_have_the_data:
                 self._callers.pop(urls, None)
 
-    async def ask_all(self, contacts: Iterable[Sequence[str]], failed: Mapping[str, str] = {}) -> Responses:
+    async def ask_all(
+        self,
+        contacts: Iterable[Sequence[str]],
+        failed: Mapping[str, str] = {},
+        is_enough: IsEnough | None = None,
+    ) -> Responses:
         """Ask several members at once. Each process counts once, and this one never."""
-        unique = list(dict.fromkeys(tuple(sorted(urls)) for urls in contacts))
-        results = await asyncio.gather(*(self.ask(urls, failed) for urls in unique))
+        unique = dict.fromkeys(tuple(sorted(urls)) for urls in contacts)
+        asking = {urls: asyncio.create_task(self.ask(urls, failed)) for urls in unique}
+        try:
+            while is_enough and (pending := [task for task in asking.values() if not task.done()]):
+                await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+                if is_enough(self._responses(asking)):
+                    await asyncio.wait(pending, timeout=_GRACE_TIMEOUTS * self._timeout_seconds)
+                    if is_enough(responses := self._responses(asking)):
+                        return responses
+            await asyncio.gather(*asking.values())
+            return self._responses(asking)
+        finally:
+            for task in asking.values():
+                task.cancel()
+
+    def _responses(self, asking: Mapping[Urls, asyncio.Task[PeerStatus | str]]) -> Responses:
         responses = Responses([], {})
         known = {self.own().joins_as}
-        for urls, result in zip(unique, results, strict=True):
+        for urls, task in asking.items():
+            result = task.result() if task.done() else "no response yet"
             if isinstance(result, str):
                 responses.silent[urls] = result
             elif result.state == FOREIGN or result.joins_as not in known:
@@ -325,13 +376,15 @@ class StatusExchange:
             try:
                 peer = await self._ask_at(url, sent)
             except (OSError, ValueError) as error:
+                self.aliases.pop(url, None)
                 reason = str(error) or "no response in time"
                 continue
             peer = peer.changed(address=url, is_removed=self._is_removed(peer.member_id))
             if peer.joins_as != sent.joins_as:
+                self.aliases.pop(url, None)
                 self._note(self.own(), peer)  # its own status may have changed during the request
-            elif url not in (*sent.peer_urls, *self.aliases):
-                self.aliases.append(url)
+            elif url not in sent.peer_urls:
+                self.aliases[url] = None
             return peer
         return reason
 

@@ -18,11 +18,12 @@ Only first-hand responses from the same cluster count. A name or a URL is never 
 hosts are reused, and ``member add`` gives an old address a new ID.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity import advice
 from kvorum.member.integrity.advice import Explanation
+from kvorum.member.integrity.comparison import differ
 from kvorum.member.integrity.evidence import Evidence, best_informed
 from kvorum.member.integrity.history import FIRST_TERM
 from kvorum.member.integrity.states import (
@@ -35,14 +36,17 @@ from kvorum.member.integrity.states import (
     Wait,
     become,
 )
-from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus
+from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus, Urls
 from kvorum.raft.quorum import majority
 from kvorum.telemetry.logging import hex_id
 
 
 def decide(seen: Observation, evidence: Evidence) -> Decision:
     """Return whether an empty member founds its cluster, takes an ID in it, or waits."""
-    responses = [*seen.peers, *seen.callers, *seen.earlier]
+    # What a silent address has said no longer counts against a live quorum, because it may have been wrong.
+    heads = [quorum.head for quorum in evidence.quorums if own_entry(seen, quorum.head)]
+    earlier = [peer for peer in seen.earlier if not any(differ(peer, head) for head in heads)]
+    responses = [*seen.peers, *seen.callers, *earlier]
     cluster = _own_cluster(seen, responses)
     is_new = all(peer.is_pristine for peer in cluster) and not _has_served(seen.derived_id, cluster)
     if is_new and not seen.only_joins:
@@ -65,8 +69,8 @@ def _wait(why: Explanation) -> Decision:
 
 def own_entry(seen: Observation, peer: PeerStatus) -> MemberInfo | None:
     """Return the entry for this member's address in a peer's member list."""
-    urls = {*seen.own.peer_urls, *seen.aliases}
-    return next((entry for entry in peer.members if not urls.isdisjoint(entry.peer_urls)), None)
+    urls = *seen.own.peer_urls, *seen.aliases  # in this order, because an alias may be a mistake in DNS
+    return next((entry for url in urls for entry in peer.members if url in entry.peer_urls), None)
 
 
 def _own_cluster(seen: Observation, responses: Sequence[PeerStatus]) -> list[PeerStatus]:
@@ -96,8 +100,11 @@ def _has_served(member_id: int, cluster: Sequence[PeerStatus]) -> bool:
     return False
 
 
-def _at(urls: Sequence[str], responses: Sequence[PeerStatus]) -> PeerStatus | None:
-    return next((peer for peer in responses if peer.is_at(MemberInfo(0, tuple(urls)))), None)
+def _at(urls: Urls, responses: Sequence[PeerStatus], places: Iterable[Urls] = ()) -> PeerStatus | None:
+    """Return the response from an address. A process whose own is another of ``places`` counts only there."""
+    elsewhere = set[str]().union(*places).difference(urls)
+    candidates = (peer for peer in responses if elsewhere.isdisjoint(peer.peer_urls[:1]))
+    return next((peer for peer in candidates if peer.is_at(MemberInfo(0, urls))), None)
 
 
 def _are_enough(seen: Observation, *, responded: int, listed: int) -> bool:
@@ -113,7 +120,8 @@ def _are_enough(seen: Observation, *, responded: int, listed: int) -> bool:
 def _found(seen: Observation, responses: Sequence[PeerStatus], pristine: Sequence[PeerStatus]) -> Decision:
     if seen.own.files is not FileState.BLANK:
         return _wait(advice.SET_ASIDE_ONLY)
-    obstacles = {urls: _obstacle(seen, urls, _at(urls, responses)) for urls in seen.listed_urls}
+    places = seen.listed_urls
+    obstacles = {urls: _obstacle(seen, urls, _at(urls, responses, places)) for urls in places}
     missing = [obstacle for obstacle in obstacles.values() if obstacle]
     if not _are_enough(seen, responded=len(obstacles) - len(missing), listed=len(obstacles)):
         listed = filter(None, (_at(urls, responses) for urls in seen.listed_urls))
@@ -128,17 +136,23 @@ def _found(seen: Observation, responses: Sequence[PeerStatus], pristine: Sequenc
 
 def _obstacle(seen: Observation, urls: tuple[str, ...], peer: PeerStatus | None) -> str:
     """Return why a listed member does not count as a founder, or an empty text."""
-    if peer is None:
+    is_founder = peer is not None and (peer.files is FileState.BLANK or peer.is_pristine)
+    if peer and is_founder and peer.founds in (0, seen.own.founds):  # 0 is from the state ``existing``
+        return ""
+    if peer is None or peer in seen.earlier:
         return _silence(seen, urls)
-    if peer.files is FileState.BLANK or peer.is_pristine:
-        is_same = peer.founds in (0, seen.own.founds)  # 0 is from ``--initial-cluster-state existing``
-        return "" if is_same else advice.other_founders(peer)
-    return _unusable(peer)
+    return advice.other_founders(peer) if is_founder else _unusable(peer)
+
+
+def unheard(seen: Observation, responses: Sequence[PeerStatus]) -> str:
+    """Return which listed member has not responded itself, or an empty text."""
+    places = seen.listed_urls
+    return next((_silence(seen, urls) for urls in places if not _at(urls, responses, places)), "")
 
 
 def _silence(seen: Observation, urls: tuple[str, ...]) -> str:
     key = tuple(sorted(urls))
-    return advice.silence({key: seen.silent.get(key, "it has not been asked yet")})
+    return advice.silence({key: seen.silent.get(key, "not asked yet, or another member responds there")})
 
 
 def _unusable(peer: PeerStatus) -> str:
@@ -177,14 +191,14 @@ def _take(
     cluster = [peer for peer in responses if peer.has_cluster_of(source)]
     missing, emptied, with_data = [], [], 0
     for entry in voters:
-        peer = _at(entry.peer_urls, responses)
+        peer = _at(entry.peer_urls, responses, (one.peer_urls for one in source.members))
         if peer is None:
             missing.append(_silence(seen, entry.peer_urls))
         elif peer.has_cluster_of(source) and peer.member(own_id):
             # Old files may have forgotten the ID, and a member without a log only repeats another one's list.
             with_data += peer.could_vote and bool(peer.last_index or peer.state == FOREIGN)
         elif peer.files is not FileState.BLANK:
-            missing.append(_unusable(peer))
+            missing.append(_silence(seen, entry.peer_urls) if peer in seen.earlier else _unusable(peer))
         elif source.is_restored or _has_served(entry.id, cluster):
             if peer in (*seen.peers, *seen.callers):
                 emptied.append(peer)

@@ -146,8 +146,8 @@ def _found(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
 
 
 def _obstacle_to_founding(seen: Observation, evidence: Evidence) -> str:
-    if seen.silent:  # it may be the one that still has the data
-        return f"a new cluster needs all members that are listed or have called, but {silence(seen.silent)}"
+    if absent := silence(seen.silent) or founding.unheard(seen, evidence.peers):  # it may still have the data
+        return f"a new cluster needs all members that are listed or have called, but {absent}"
     if seen.only_joins:
         return "no listed member has data, but --initial-cluster-state is existing"
     for peer in evidence.peers:

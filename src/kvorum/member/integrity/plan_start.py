@@ -13,7 +13,8 @@ begin in a new term and vote only for a log that is as complete as the best one.
 every acknowledged write that any disk still has.
 
 A volume snapshot, a lost last write or a copy over the existing files passes the first check. Such a rollback
-is safe only if, within one election timeout of its start, the member reaches one of these:
+is safe only if, before its start, the member reaches one of these. It waits for them for an election timeout,
+but only for a moment once a leader has responded:
 
 - the leader that it followed, while that one still leads;
 - a member that has seen it commit more than it has now, which takes a few election timeouts;

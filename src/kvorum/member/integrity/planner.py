@@ -55,7 +55,7 @@ from kvorum.member.integrity.states import (
     StopAsRemoved,
     become,
 )
-from kvorum.member.integrity.status import FileState, PeerStatus
+from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus
 
 STALE_LEADER_AGE: Final = 3.0
 """Election timeouts after which a leader without a quorum has stepped down, and an election has ended."""
@@ -80,6 +80,26 @@ def decide(state: DataState, seen: Observation) -> Decision:
         decision = plan_start.decide(state, seen, evidence)
     _check(state, seen, evidence, decision)
     return decision
+
+
+def needs_no_more_responses(state: DataState, seen: Observation) -> bool:
+    """Return whether a member with intact files may start without waiting for the peers in ``silent``.
+
+    Its leader has every committed entry, and knows what this member has acknowledged to it. If they are the
+    last quorum, that leader would step down during the wait.
+    """
+    own = seen.own
+    if state is not DataState.CHECKING or own.files is not FileState.INTACT or own.entry is None:
+        return False
+    peers = Evidence(own, seen.peers).same_history
+    etcd = [
+        peer.member_id for peer in peers if peer.state == FOREIGN
+    ]  # only a follower can say that it leads
+    heads = [peer for peer in peers if peer.is_current and peer.leader in (peer.member_id, *etcd)]
+    is_in_use = any(own.member_id in peer.connected for peer in peers)
+    may_be_clone = is_in_use and tuple(sorted(own.entry.peer_urls)) in seen.silent
+    has_leader = any(head.term >= own.term for head in heads)
+    return has_leader and not may_be_clone and decide(state, seen).state is DataState.RUNNING
 
 
 def after_admission(state: DataState, fault: str = "") -> Decision:

@@ -13,7 +13,7 @@ from kvorum.cluster import request_ids
 from kvorum.config.settings import Config
 from kvorum.member.integrity import planner, states
 from kvorum.member.integrity.advice import Explanation, RemedyKind
-from kvorum.member.integrity.exchange import NotAdmittedError, Responses, StatusExchange, Urls
+from kvorum.member.integrity.exchange import NotAdmittedError, Responses, StatusExchange
 from kvorum.member.integrity.monitor import Monitor, RunInThread
 from kvorum.member.integrity.records import EmptyJoin, FileCondition, FileSystem, MemberRecords
 from kvorum.member.integrity.self_repair.admission import Admission
@@ -26,6 +26,7 @@ from kvorum.member.integrity.status import (
     JoinRequest,
     PeerStatus,
     Promise,
+    Urls,
     fingerprint,
 )
 from kvorum.member.start import joining
@@ -54,7 +55,7 @@ class ChecksHost:
     files: FileSystem
     open_files: Callable[[Config, JoinedCluster | None], Awaitable[OpenedFiles]]
     """Opens or creates the member's files, as ``Bootstrap.open`` does."""
-    find_members: Callable[[Config], Awaitable[Config]]
+    find_members: Callable[[Config, Logger], Awaitable[Config]]
     """Checks the flags of an empty member, and returns them with the members from any discovery."""
     new_id: Callable[[], int]
     """Returns 63 random bits."""
@@ -234,6 +235,8 @@ class IntegrityChecks:
     def set_waits(self, waits: list[Wait], problems: Problems, ended: str) -> dict[str, Explanation]:
         """Clear the problems that have ended, and return those that the caller may report, by kind."""
         self.waits = waits
+        if waits or self.state not in WITH_RAFT:
+            self.exchange.redial()
         found = states.cause_of(self.state, self.read.condition.files)
         usual = (found and TABLE[found].problem) or states.JOIN
         current = {one.kind or usual: one.why for one in reversed(waits)}

@@ -7,8 +7,10 @@ from typing import Final, final
 
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.peer.reader import PEER_DIAL_RETRY_SECONDS
+from kvorum.config.settings import Config, ConfigError
 from kvorum.member.integrity import inspection, planner, states
 from kvorum.member.integrity.advice import REPEATED_FORCE, Explanation
+from kvorum.member.integrity.comparison import entry_for
 from kvorum.member.integrity.exchange import NotAdmittedError, Responses
 from kvorum.member.integrity.plan_empty import LISTENING_AGE
 from kvorum.member.integrity.records import EmptyJoin, FileCondition, LastStart
@@ -16,12 +18,12 @@ from kvorum.member.integrity.shell import WAITING_PAUSE, IntegrityChecks, Retire
 from kvorum.member.integrity.states import WITH_RAFT, Action, DataState, Directory, Force, Observation, Wait
 from kvorum.member.integrity.status import STATUS_PATH, FileState, PeerStatus
 from kvorum.member.start import joining
-from kvorum.member.start.bootstrap import JoinedCluster, OpenedFiles
+from kvorum.member.start.bootstrap import BootstrapError, JoinedCluster, OpenedFiles
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime import failpoint
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.revision import MAX_MAIN
-from kvorum.telemetry.logging import hex_id
+from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.problem_kinds import KINDS
 
 _CALLS_SECONDS: Final = 2 * PEER_DIAL_RETRY_SECONDS
@@ -35,6 +37,8 @@ _FOUNDING: Final = 10.0
 """For so long, an empty member makes only short pauses while it waits for silent ones."""
 _SETTLING: Final = 3.0
 """For so long, a directory that has changed must stay as it is before the member reads it."""
+
+_EMPTY: Final = (FileState.BLANK, FileState.MOVED)
 
 
 @final
@@ -59,8 +63,11 @@ class StartCheck:
         self._checks: Final = checks
         self._records: Final = checks.records
         self._log: Final = checks.log
+        self._flags: Final = checks.config
         self._attempt = _Attempt()
         self._has_found_members = False
+        self._lookup: asyncio.Task[Config] | None = None
+        """With ``--discovery-srv``, the next lookup of the members."""
         self._may_force = checks.config.force_new_cluster
         """Whether the flag is still undecided. Once ignored, it must not take effect by itself later."""
         self._archive_obstacle: str | None = None
@@ -94,6 +101,9 @@ class StartCheck:
         except BaseException:
             self._close()
             raise
+        finally:
+            if self._lookup is not None:
+                self._lookup.cancel()
         return read.parts
 
     def _seconds_between_checks(self) -> float:
@@ -128,15 +138,14 @@ class StartCheck:
         checks, responses = self._checks, Responses([], {})
         if checks.state is DataState.UNREAD and self._attempt.force is Force.OFF:
             self._begin_reading()
+        elif checks.config.discovery_srv and checks.read.condition.files in _EMPTY:
+            self._follow_srv_records()
         if checks.state is not DataState.UNREAD or self._attempt.force is Force.ASKED:
             # At its own address, it may find the original whose copy it is, or itself under another name.
             members = [entry.peer_urls for entry in checks.read.status.members]
-            responses = await checks.exchange.survey(members + checks.contacts())
-        return self._observation(responses)
-
-    def _observation(self, responses: Responses) -> Observation:
-        checks, attempt, directory = self._checks, self._attempt, self._directory()
-        config, own = checks.config, checks.status()
+            responses = await checks.exchange.survey(members + checks.contacts(), self._is_enough)
+        attempt, directory, config = self._attempt, self._directory(), checks.config
+        own = checks.status()
         return replace(
             checks.observe(own, responses, directory),
             earlier=[] if own.member_id else self._earlier(responses),
@@ -152,6 +161,11 @@ class StartCheck:
             force=attempt.force,
             archive_obstacle=self._archive_obstacle,
         )
+
+    def _is_enough(self, responses: Responses) -> bool:
+        checks = self._checks
+        seen = checks.observe(checks.status(), responses, Directory.SAME)
+        return planner.needs_no_more_responses(checks.state, seen)
 
     def _earlier(self, responses: Responses) -> list[PeerStatus]:
         """Remember the responses, and return the last ones of the members that are silent now."""
@@ -247,19 +261,49 @@ class StartCheck:
             read.status = inspection.describe_remains(read.status, checks.config, records)
         if (saved := records.history()).member_id:
             checks.stays_learner = saved.stays_learner
-        if condition.files in (FileState.BLANK, FileState.MOVED):
+        if condition.files in _EMPTY:
             await self._find_members()
         else:
             attempt.listing = records.listing()
         read.condition, read.at = condition, checks.time()
 
     async def _find_members(self) -> None:
-        """Check the flags of an empty member, and derive the IDs that it would have as a founder."""
         checks = self._checks
         if not self._has_found_members:  # a discovery service accepts each member only once
-            checks.config, self._has_found_members = await checks.host.find_members(checks.config), True
-        self._attempt.derived_id, founds = joining.derived_ids(checks.config)
-        checks.read.status = replace(checks.read.status, founds=founds)
+            checks.config = await checks.host.find_members(checks.config, self._log)
+            self._has_found_members = True
+        self._use_members(checks.config)
+
+    def _use_members(self, config: Config) -> None:
+        """Derive the IDs that the member would have as a founder."""
+        checks = self._checks
+        self._attempt.derived_id, founds = joining.derived_ids(config)
+        checks.config, checks.read.status = config, replace(checks.read.status, founds=founds)
+
+    def _follow_srv_records(self) -> None:
+        """Take corrected records, unless they would hide a cluster that has this member."""
+        checks, own = self._checks, self._checks.status()
+        if self._lookup is not None:
+            if not self._lookup.done():
+                return
+            found = self._lookup.result()
+            old, new = (
+                set[str]().union(*joining.listed_members(one).values()) for one in (checks.config, found)
+            )
+            dropped = filter(None, map(self._attempt.responses.get, old - new))
+            if old != new and not any(entry_for(own, peer) and not peer.is_pristine for peer in dropped):
+                self._log.info("the SRV records have changed", initial_cluster=found.initial_cluster)
+                self._use_members(found)
+                checks.read.at = checks.time()
+        self._lookup = asyncio.create_task(self._look_up_again())
+
+    async def _look_up_again(self) -> Config:
+        checks = self._checks
+        await asyncio.sleep(checks.election_seconds)
+        with suppress(ConfigError, BootstrapError):
+            flags = replace(self._flags, initial_cluster=checks.config.initial_cluster)
+            return await checks.host.find_members(flags, Logger(()))
+        return checks.config
 
     async def _open(self, joined: JoinedCluster | None = None, *, is_forced: bool = False) -> OpenedFiles:
         checks, read = self._checks, self._checks.read

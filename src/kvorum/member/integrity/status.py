@@ -13,6 +13,9 @@ from kvorum.cluster.conf_changes import MemberInfo, read_response
 from kvorum.cluster.request_ids import is_self_chosen
 from kvorum.member.integrity.history import LogMark, Marks
 
+type Urls = tuple[str, ...]
+"""The peer URLs of one member."""
+
 STATUS_PATH: Final = "/members/standing"
 JOIN_PATH: Final = "/members/join"
 

@@ -63,7 +63,7 @@ class Opening:
         host = ChecksHost(
             client=self._client,
             files=FileSystem(OsDisk(synced=not config.unsafe_no_fsync)),
-            find_members=partial(find_members, log=log, trust_domain=partial(setattr, tls, "domain")),
+            find_members=partial(find_members, trust_domain=partial(setattr, tls, "domain")),
             new_id=lambda: 1 + secrets.randbits(63),
             run_in_thread=lambda call: in_own_thread(call, "kvorum-peers", daemon=True),
             archive_obstacle=self._archive_obstacle,

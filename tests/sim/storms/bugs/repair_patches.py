@@ -42,7 +42,7 @@ def forget_floor(original: Function) -> Function:
 
 def ignore_silence(original: Function) -> Function:
     """Take members that do not answer for blank ones."""
-    return lambda state, seen, evidence: original(state, replace(seen, silent={}), evidence)
+    return lambda state, seen, evidence: original(state, replace(seen, silent={}, listed_urls=()), evidence)
 
 
 def ignore_archive(original: Function) -> Function:
