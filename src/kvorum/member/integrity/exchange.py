@@ -54,8 +54,6 @@ class NotAdmittedError(Exception):
 
 
 class Responses(NamedTuple):
-    """The result of one exchange."""
-
     statuses: list[PeerStatus]
     silent: dict[Urls, str]
     """The members that gave no status, each with the reason."""
@@ -141,7 +139,6 @@ class StatusExchange:
         self._listed_as: Final[dict[str, int]] = {}
         """By the address of a caller, the ID under which it last listed this member while that waited."""
         self.last = Responses([], {})
-        """The responses of the last ``survey``."""
         self._healthy_as: PeerStatus | None = None
         """This member's status at the last survey, if all was healthy and no peer has changed since."""
         self._skipped = 0

@@ -42,7 +42,6 @@ from kvorum.telemetry.logging import hex_id
 
 
 def decide(seen: Observation, evidence: Evidence) -> Decision:
-    """Return whether an empty member founds its cluster, takes an ID in it, or waits."""
     # What a silent address has said no longer counts against a live quorum, because it may have been wrong.
     heads = [quorum.head for quorum in evidence.quorums if own_entry(seen, quorum.head)]
     earlier = [peer for peer in seen.earlier if not any(differ(peer, head) for head in heads)]

@@ -55,7 +55,6 @@ class Monitor:
         return self._config.manages_membership and request_ids.is_self_chosen(self._parts.member_id)
 
     def describe(self, at_start: PeerStatus) -> PeerStatus:
-        """Return a status with the state of the node."""
         node, raft, cluster = self.node, self._parts.raft, self.node.cluster
         current, synced, history = raft.status(), raft.synced_state, self._history.committed()
         for member_id, progress in current.progress.items():

@@ -34,7 +34,6 @@ a second, if it was one of them."""
 
 
 def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
-    """Return the next state and the actions of a member without data."""
     if not seen.auto_join:
         return _only_replace(seen, evidence) if seen.auto_repair else founding.decide(seen, evidence)
     if seen.own.files is FileState.BLANK:

@@ -37,7 +37,6 @@ from kvorum.telemetry.logging import hex_id
 
 
 def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
-    """Return the next state and the actions of a running member."""
     own = seen.own
     if seen.told_removed is not None and not evidence.must_rejoin:  # after a restart, it could serve again
         return become(state, Wait(Explanation("it was removed, and asks its peers whether it may return")))

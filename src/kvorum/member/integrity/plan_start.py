@@ -52,7 +52,6 @@ _NEED_REPAIR: Final = (FileState.DAMAGED, FileState.OUTDATED)
 
 
 def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
-    """Return the next state and the actions of a member that has read its files."""
     own = seen.own
     if state is DataState.REMOVED:
         return _stay_removed(seen, evidence)

@@ -63,7 +63,6 @@ FIRST: Final = become(DataState.UNREAD)
 
 
 def decide(state: DataState, seen: Observation) -> Decision:
-    """Return a member's next state and its actions."""
     seen = _without_unrelated_clusters(seen)
     evidence = Evidence(seen.own, seen.peers, seen.callers)
     if state is DataState.UNREAD:

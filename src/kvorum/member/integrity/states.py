@@ -75,7 +75,6 @@ _CAUSES: Final = {
 CAUSES: Final = (*dict.fromkeys(_CAUSES.values()), Cause.LOST_LOG)
 """The causes that the planner finds. Each keeps Raft from starting."""
 PROBLEMS: Final = (*dict.fromkeys(filter(None, (TABLE[one].problem for one in CAUSES))), REPAIR, REPAIR_LIMIT)
-"""The kinds of problem that the planner reports."""
 
 
 def cause_of(state: DataState, files: FileState) -> Cause | None:
@@ -123,6 +122,7 @@ class Force(Enum):
 class Observation:
     """What a member knows after one exchange of statuses."""
 
+    # The cluster.
     own: PeerStatus
     """Its log is described as it is after the exchange, and its commits, its members and the others' promises
     as they were before. So neither side seems to lack what the other one has learned meanwhile."""
@@ -136,6 +136,8 @@ class Observation:
     """For an empty member, the last responses from the addresses in ``silent``."""
     knows_peers: bool = True
     """Whether its flags or files name the address of another member."""
+
+    # Its files.
     age: float = 0.0
     """The election timeouts since it has read its files."""
     directory: Directory = Directory.SAME
@@ -150,6 +152,7 @@ class Observation:
     has_been_alone: bool = False
     """Whether its cluster was founded by this member alone, and has never had another one."""
 
+    # Its flags.
     auto_join: bool = True
     auto_repair: bool = True
     listed_names: Sequence[str] = ()
@@ -161,7 +164,6 @@ class Observation:
     derived_id: int = 0
     """The ID that follows from its flags, if it is empty and may found a cluster."""
     with_majority: bool = False
-    """Whether it has ``--bootstrap-with-majority``."""
     awaits_calls: bool = False
     """Whether members that its flags do not list may be about to dial it, because it has just started."""
     only_joins: bool = False
@@ -170,6 +172,7 @@ class Observation:
     stays_learner: bool = False
     """Its last known role, or else the one that its flags ask for."""
 
+    # What forbids a founding or a repair.
     archive_obstacle: str | None = ""
     """Why the archive forbids an empty cluster; None until it has been read."""
     move_obstacle: str = ""
@@ -177,6 +180,7 @@ class Observation:
     repair_limit: str = ""
     """Why it must not be repaired again."""
 
+    # Its Raft.
     floor: tuple[int, int] = (0, 0)
     """The member votes only for logs that reach this term and index."""
     has_lost_entries: bool = False
@@ -242,8 +246,6 @@ class Promote:
 
 @dataclass(frozen=True)
 class HandOver:
-    """Transfer the leadership."""
-
     member_id: int
 
 
@@ -299,5 +301,4 @@ class Decision(NamedTuple):
 
 
 def become(state: DataState, *actions: Action) -> Decision:
-    """Return the decision to enter a state, or to stay in it, and to carry out some actions."""
     return Decision(state, actions)

@@ -60,8 +60,6 @@ class Promise(NamedTuple):
 
 
 class FileState(StrEnum):
-    """The condition of a member's files."""
-
     UNREAD = "unread"
     BLANK = "blank"
     """The data directory has never held a member."""
@@ -99,8 +97,6 @@ class PeerStatus:
     waits_for: str = ""
     stays_learner: bool = False
     """Whether it would not ask for a promotion."""
-
-    # A founding.
     founds: int = 0
     """For a blank or pristine member, a hash of the founders that its flags list."""
     may_found: bool = False
@@ -108,7 +104,7 @@ class PeerStatus:
     is_pristine: bool = False
     """Whether it has founded its cluster, and has no entry of a leader yet."""
 
-    # Its data.
+    # Its files.
     files: FileState = FileState.INTACT
     is_damaged: bool = False
     """Whether it has found damage, at its start or since."""
@@ -118,8 +114,8 @@ class PeerStatus:
     """Whether self-repair has replaced it within a day, because it had started without its files."""
     has_recovered: bool = False
     """Whether it has started with a floor for its votes (``Start``), which covers all earlier promises."""
-    member_id: int = 0
-    cluster_id: int = 0
+
+    # Its log.
     term: int = 0
     vote: int = 0
     """Raft's current term and vote, which may be ahead of those on disk."""
@@ -133,6 +129,8 @@ class PeerStatus:
     """With ``marks`` and ``last_index``, the ``LogHistory`` of its whole log."""
 
     # Its cluster.
+    member_id: int = 0
+    cluster_id: int = 0
     leader: int = 0
     members: tuple[MemberInfo, ...] = ()
     connected: tuple[int, ...] = ()
@@ -156,12 +154,10 @@ class PeerStatus:
 
     @property
     def voters(self) -> list[int]:
-        """The IDs of the voters that it knows."""
         return [member.id for member in self.members if not member.is_learner]
 
     @property
     def names(self) -> list[str]:
-        """The names in its member list."""
         return [member.name for member in self.members if member.name]
 
     @property
@@ -171,12 +167,10 @@ class PeerStatus:
 
     @property
     def is_voter(self) -> bool:
-        """Whether its member list has it as a voter."""
         return self.member_id in self.voters
 
     @property
     def is_only_voter(self) -> bool:
-        """Whether it is a quorum by itself."""
         return self.voters == [self.member_id]
 
     @property
@@ -186,7 +180,6 @@ class PeerStatus:
 
     @property
     def agrees_to_found(self) -> bool:
-        """Whether it would found a cluster, or has just done so."""
         return self.may_found or self.is_pristine
 
     @property
@@ -216,7 +209,6 @@ class PeerStatus:
 
     @property
     def is_running(self) -> bool:
-        """Whether its Raft runs."""
         return self.state in (RUNNING, FOREIGN)
 
     @property
@@ -248,7 +240,6 @@ class PeerStatus:
         return entry is not None and not {self.address, *self.peer_urls}.isdisjoint(entry.peer_urls)
 
     def has_cluster_of(self, other: PeerStatus) -> bool:
-        """Return whether both have data with the same cluster ID."""
         return self.cluster_id == other.cluster_id != 0
 
     def has_id_of(self, other: PeerStatus) -> bool:
@@ -269,15 +260,12 @@ class PeerStatus:
         return entry is not None and bool(entry.client_urls)
 
     def named(self, name: str) -> MemberInfo | None:
-        """Return the member with a name, or None."""
         return next((member for member in self.members if member.name == name), None)
 
     def member(self, member_id: int) -> MemberInfo | None:
-        """Return one of the members that it knows, or None."""
         return next((member for member in self.members if member.id == member_id), None)
 
     def encode(self) -> bytes:
-        """Return the message as JSON."""
         return _encode(
             self,
             seen=encode_seen(self.seen),
@@ -306,10 +294,8 @@ class JoinRequest:
     is_running: bool = False
     """Whether the member still votes under ``former_id``, so that the cluster must be able to spare it."""
     is_caught_up: bool = False
-    """Whether the member is a learner that asks for its promotion."""
 
     def encode(self) -> bytes:
-        """Return the message as JSON."""
         return _encode(self)
 
     @staticmethod
@@ -325,7 +311,6 @@ class Admitted(NamedTuple):
     members: tuple[MemberInfo, ...]
 
     def encode(self) -> bytes:
-        """Return the message as JSON."""
         members = [member.fields() for member in self.members]
         return json_text({"cluster_id": self.cluster_id, "members": members}).encode()
 
@@ -357,18 +342,15 @@ def encode_marks(marks: Marks) -> list[int]:
 
 
 def decode_marks(values: Any) -> Marks:
-    """Read the result of ``encode_marks``. Raises ValueError or TypeError."""
     numbers = list(map(_number, values))
     return tuple(map(LogMark, numbers[::3], numbers[1::3], numbers[2::3], strict=False))
 
 
 def encode_seen(seen: Mapping[int, Promise]) -> list[list[int]]:
-    """Return promises by member in the form for JSON."""
     return [[member_id, *promise] for member_id, promise in sorted(seen.items())]
 
 
 def decode_seen(rows: Any) -> dict[int, Promise]:
-    """Read the result of ``encode_seen``. Raises ValueError or TypeError."""
     return {_number(member_id): Promise(*map(_number, promise)) for member_id, *promise in rows}
 
 
