@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 from kvorum.base.fault_tolerance import BrokenLink
-from kvorum.base.procedures import OR_HAS_MOVED
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import Facts
@@ -13,7 +12,6 @@ from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.shell import Shell
 from kvorum.member.integrity import advice
-from kvorum.member.integrity.advice import Explanation
 from kvorum.member.integrity.conclusions import conclude, listens_elsewhere
 from kvorum.member.integrity.evidence import Evidence
 from kvorum.member.integrity.self_repair.admission_planner import JoinRefusedError
@@ -23,6 +21,7 @@ from tests.diagnosis.test_self_repair import findings, running, status, with_log
 from tests.member.integrity.situations import IDS, decision, empty, listing, runs, starts, url
 from tests.member.integrity.test_repair_only import change_for
 
+OR_HAS_MOVED = "or cannot return to its listed addresses"
 LED = runs("a", "a"), runs("b", "a")
 CLONE = replace(starts("c", "copy", at="x"), name="clone")
 
@@ -30,12 +29,16 @@ CLONE = replace(starts("c", "copy", at="x"), name="clone")
 def conclusions(own, *peers, waits=(), **state):
     responses = [replace(peer, address=peer.peer_urls[0]) for peer in peers]
     found = list(conclude(Evidence(own, responses), waits, **state))
-    assert not any("http" in one.headline + one.advice for one in found), "any client sees these"
+    assert not any("http" in one.summary + one.advice for one in found), "any client sees these"
     return found
 
 
+def refused(error):
+    return advice.waits(empty("c"), error.obstacle, f"a says: {error}", error.named)
+
+
 def said(own, *peers, **state):
-    return [(one.kind, one.headline) for one in conclusions(own, *peers, **state)]
+    return [(one.kind, one.summary) for one in conclusions(own, *peers, **state)]
 
 
 def test_a_healthy_member_concludes_nothing():
@@ -77,7 +80,7 @@ def test_a_swapped_volume_is_neither_announced_nor_forced():
 def test_a_clone_and_the_members_agree_on_the_copy(original):
     (own,) = conclusions(CLONE, *LED, *original, is_clone=True)
     assert conclusions(*LED, *original, CLONE) == [own]
-    assert "the ID of c" in own.headline
+    assert "the ID of c" in own.summary
     assert own.advice.startswith("Stop the copy, clone ")
     for text in (own.advice, decision(CLONE, *LED, *original)[1]):
         assert ("member update" in text) == ("permanently gone" in text) == (not original)
@@ -105,23 +108,23 @@ def test_a_listener_must_fit_the_listed_address(listed, listener, fits):
     ("view", "words"),
     [
         ({"members": (*listing(), MemberInfo(4, (url("d"),), "d", is_learner=True))}, "in the way, d (4)"),
-        ({"members": listing("ab"), "former_id": 3, "removed": {3}}, "an operator has removed its ID 3"),
+        ({"members": listing("ab"), "former_id": 3, "removed": {3}}, "an operator has removed its ID"),
         ({"at": "d"}, "belong to another member"),
     ],
 )
 def test_a_refusal_that_needs_an_operator_is_a_conclusion(view, words):
     with pytest.raises(JoinRefusedError) as refusal:
         change_for(**view)
-    ((kind, headline),) = said(empty("c"), *LED, waits=[Explanation(f"a says: {refusal.value}")])
+    ((kind, headline),) = said(empty("c"), *LED, waits=[refused(refusal.value)])
     assert (kind, words in headline) == ("join", True)
-    assert said(empty("c"), *LED, waits=[Explanation("a says: members join one at a time")]) == []
-    assert said(runs("c", "a"), *LED, waits=[advice.NO_FLAGS])[0][0] == "repair"
+    assert said(empty("c"), *LED, waits=[advice.passing("a says: members join one at a time")]) == []
+    assert said(runs("c", "a"), *LED, waits=[advice.no_flags(runs("c"))])[0][0] == "repair"
 
 
 def test_a_process_that_has_the_address_of_a_newcomer_is_named():
     with pytest.raises(JoinRefusedError) as refusal:
         change_for(applicant=runs("c", "a"))
-    ((_, headline),) = said(empty("c"), *LED, waits=[Explanation(f"a says: {refusal.value}")])
+    ((_, headline),) = said(empty("c"), *LED, waits=[refused(refusal.value)])
     assert headline == "c cannot get a new ID: another process, c, has its peer URL"
 
 
@@ -169,7 +172,7 @@ def test_an_address_is_blamed_only_if_peers_fail_there_and_then_in_place_of_the_
     assert findings(members) == []
     reach = Reach(broken=[BrokenLink(0xA1, 0xA3), BrokenLink(0xA2, 0xA3)])
     (found,) = judge(Facts(NOW, members, reach=reach), Shell()).findings
-    assert (found.level, found.summary, [one.check for one in found.symptoms]) == ("action", "H3", ["link"])
+    assert (found.level, found.summary, [one.kind for one in found.symptoms]) == ("action", "H3", ["link"])
 
 
 def test_a_blocked_repair_needs_action_at_once():
@@ -181,7 +184,7 @@ def test_a_majority_of_replaced_voters_needs_action():
     repaired, emptied = running(1, {"recent_repairs": 1}), running(2, {"former_id": 7})
     assert {one.level for one in findings([repaired, running(2), running(3)])} == {"warning"}
     first = findings([repaired, emptied, running(3)])[0]
-    assert (first.level, first.check) == ("action", "replaced")
+    assert (first.level, first.kind) == ("action", "replaced")
 
 
 def test_a_member_that_has_joined_no_longer_waits():
@@ -195,7 +198,7 @@ def test_a_member_that_has_joined_no_longer_waits():
 def test_only_auto_join_brings_a_third_member():
     for auto_join in (True, False):
         blank = status(3, state="blank", member_id=0, auto_join=auto_join)
-        assert ("voters" in [one.check for one in findings([running(1), running(2)], [blank])]) != auto_join
+        assert ("voters" in [one.kind for one in findings([running(1), running(2)], [blank])]) != auto_join
 
 
 def test_a_timeout_blames_nothing():

@@ -43,7 +43,7 @@ def report(*members, reach=None):
 
 
 def found(*members):
-    return [(one.level, one.check, one.member) for one in report(*members).findings]
+    return [(one.level, one.kind, one.member) for one in report(*members).findings]
 
 
 def ending(days):
@@ -91,7 +91,7 @@ def test_the_quorum_counts_only_voters_and_blames_no_hidden_member():
     assert (hidden.can_lose, hidden.findings) == (None, [])
     lost = report(member(1), member(2, status=None), member(3, status=None))
     (quorum,) = lost.findings
-    assert [one.check for one in (quorum, *quorum.symptoms)] == ["quorum", "member", "member"]
+    assert [one.kind for one in (quorum, *quorum.symptoms)] == ["quorum", "member", "member"]
     assert "member remove" not in str(lost.findings)
 
 
@@ -136,7 +136,7 @@ def test_the_hashes_decide_who_is_corrupt_and_not_the_alarm(hashes, blamed):
     (finding,) = report(
         *(member(n, status=status, data_hash=one) for n, one in enumerate(hashes, 1))
     ).findings
-    assert (finding.level, finding.check, finding.member) == ("action", "alarm", blamed)
+    assert (finding.level, finding.kind, finding.member) == ("action", "alarm", blamed)
     assert ("member remove" in str(finding.commands)) == bool(blamed)
 
 
@@ -175,7 +175,7 @@ def test_a_learner_alone_proves_no_quorum(leader, failed, level):
     learner = member(4, learner=True, status=replace(STATUS, leader_id=leader))
     facts = Facts(NOW, [learner], silent=dict.fromkeys(failed, FAR))
     (finding,) = judge(facts, Shell()).findings
-    assert (finding.level, finding.check, finding.commands) == (level, "quorum", [])
+    assert (finding.level, finding.kind, finding.commands) == (level, "quorum", [])
 
 
 @pytest.mark.parametrize("kind", ["foreign", "failed"])
@@ -184,7 +184,7 @@ def test_commands_have_only_verified_endpoints(kind):
     facts = Facts(NOW, [member(1, quota_used_bytes=99, quota_bytes=100)], given=given)
     for shell in (Shell({"endpoints": "other:2379,m1:2379"}), Shell(variables=frozenset({"endpoints"}))):
         *others, quota = judge(facts, shell).findings
-        assert [one.check for one in others] == ["endpoints"] * (kind == "foreign")
+        assert [one.kind for one in others] == ["endpoints"] * (kind == "foreign")
         assert {("=http://m1:2379 " in one, "other" in one) for one in quota.commands} == {(True, False)}
 
 
@@ -248,7 +248,7 @@ def test_names_stay_text(name, word):
     ).findings
     assert finding.commands[0] == "kvorumctl --endpoints=http://m1:2379,http://m3:2379 member remove a2"
     assert shlex.split(finding.commands[1])[2:5] == ["member", "add", word]
-    assert (finding.member + finding.summary + finding.evidence).isprintable()
+    assert (finding.member + finding.summary + finding.cause).isprintable()
 
 
 def test_totals_of_etcd_are_no_finding_but_their_growth_is():

@@ -8,9 +8,9 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from kvorum.advice.findings import Finding
 from kvorum.client import Client, EtcdError
 from kvorum.diagnosis.doctor.causes import with_symptoms
-from kvorum.diagnosis.doctor.findings import Trouble
 from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.embed import Cluster
@@ -57,15 +57,15 @@ def test_a_check_that_fails_is_a_finding_and_one_that_is_impossible_is_named(cod
     first = member(1)
     first.note(EtcdError(code, message), "disk", "archive")
     judged = report(first)
-    assert [(one.check, one.member) for one in judged.findings] == [("check", "m1")] * fails
+    assert [(one.kind, one.member) for one in judged.findings] == [("check", "m1")] * fails
     assert any("archive" in one.checks for one in judged.unchecked) != fails
     assert (judged.needs_action, bool(judged.shown)) == (fails, not fails)
 
 
 def test_a_warning_hides_nothing_that_needs_action_and_a_cause_no_other_cause():
     def causes(*findings):
-        troubles = (Trouble(level, check, name, "", "", f"{check} {name}") for level, check, name in findings)
-        return [[one.check for one in (cause, *cause.symptoms)] for cause in with_symptoms(troubles)]
+        troubles = (Finding(level, check, name, "", "", f"{check} {name}") for level, check, name in findings)
+        return [[one.kind for one in (cause, *cause.symptoms)] for cause in with_symptoms(troubles)]
 
     assert causes(("warning", "disk", "m1"), ("action", "lag", "m1")) == [["lag"], ["disk"]]
     assert causes(("action", "lag", "m1"), ("action", "disk", "m1")) == [["disk", "lag"]]
@@ -188,7 +188,7 @@ def test_members_on_several_hosts_must_not_advertise_localhost():
     for one in members:
         one.member = replace(one.member, client_urls=["http://0.0.0.0:2379"])
     (finding,) = report(*members).findings
-    assert (finding.level, finding.check, len(finding.symptoms)) == ("action", "client-urls", 2)
+    assert (finding.level, finding.kind, len(finding.symptoms)) == ("action", "client-urls", 2)
 
 
 @long
@@ -221,7 +221,7 @@ def test_a_load_balancer_that_all_members_advertise_needs_no_action():
     for one in members:
         one.member = replace(one.member, client_urls=["http://balancer:2379"])
     judged = report(*members, reach=Reach(True, {0xA1: {0xA2, 0xA3}}))
-    assert [(one.level, one.check) for one in judged.findings] == [("warning", "reach")]
+    assert [(one.level, one.kind) for one in judged.findings] == [("warning", "reach")]
     for one in members:  # the setting of one member was copied to the others
         one.member = replace(one.member, client_urls=["http://m1:2379"])
     assert report(*members, reach=Reach(True, {0xA1: {0xA2, 0xA3}})).needs_action

@@ -13,7 +13,7 @@ from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.doctor.reach import PeerView, Reach, combine_views
 from kvorum.diagnosis.shell import Shell
-from kvorum.proto.checkup_pb2 import CurrentProblem
+from kvorum.proto.checkup_pb2 import CurrentProblem, Wait
 from tests.diagnosis.test_doctor import NOW, STATUS, member, report
 
 OWN_CONCLUSION = CurrentProblem(
@@ -21,6 +21,7 @@ OWN_CONCLUSION = CurrentProblem(
     summary="The member waits for a quorum",
     cause="the cluster has no quorum",
     advice="Continue from the best survivor with --force-new-cluster.",
+    wait=Wait(obstacle="NO_QUORUM"),
 )
 ALONE = {"status": replace(STATUS, leader_id=0), "problems": [OWN_CONCLUSION], "elections": 9}
 
@@ -72,7 +73,7 @@ def test_the_effects_of_loss_and_flapping_point_to_the_network(facts, words):
 def test_no_survivor_is_named_while_all_members_run_apart():
     members = (member(number, **ALONE) for number in (1, 2, 3))
     findings = report(*members, reach=Reach(broken=links("12 13 21 23 31 32"))).findings
-    assert [finding.check for finding in (*findings, findings[0].symptoms[0])] == ["link", "quorum"]
+    assert [finding.kind for finding in (*findings, findings[0].symptoms[0])] == ["link", "quorum"]
     assert "survivor" not in str(findings)
 
 

@@ -45,7 +45,7 @@ def fill(member, keys):
 def test_the_history_stays_if_current_values_fill_the_quota(server, start_member, tmp_path):
     member = start_member(server(), flags=["--quota-backend-bytes=3000000"])
     finding = fill(member, map(str, range(1000)))
-    assert "First raise --quota-backend-bytes" in finding.advice, finding.evidence
+    assert "First raise --quota-backend-bytes" in finding.advice, finding.cause
     member.flags = ("--quota-backend-bytes=30000000",)
     member.restart()
     paste(finding.commands, directory=tmp_path)
@@ -60,7 +60,7 @@ def test_a_compaction_names_its_loss_and_needs_a_measurement_or_a_backup(server,
     assert "can no longer be read" in finding.advice
     paste(finding.commands, directory=tmp_path)
     is_measured = server is process.kvorum
-    assert ("and the history" in finding.evidence) == is_measured
+    assert ("and the history" in finding.cause) == is_measured
     assert any(tmp_path.glob("before-compaction-*.db")) != is_measured
     with Client(member.endpoint) as client:
         client.put("more", VALUE)

@@ -44,14 +44,14 @@ def findings(members=(), seen=(), connections=None):
 def survivor(*seen):
     """Return the finding about the survivor, with the advice of its cause."""
     named = (
-        (one, cause) for cause in findings(seen=seen) for one in cause.symptoms if one.check == "survivor"
+        (one, cause) for cause in findings(seen=seen) for one in cause.symptoms if one.kind == "survivor"
     )
     return next((one._replace(advice=cause.advice) for one, cause in named), None)
 
 
 def briefly(found):
     assert not any(one.commands for one in found)
-    return [(one.level, one.check, one.member) for one in found]
+    return [(one.level, one.kind, one.member) for one in found]
 
 
 def test_the_last_term_counts_before_the_last_index():
@@ -82,7 +82,7 @@ def test_the_members_choice_stands_unless_doctor_sees_more_data():
 
 
 def test_members_that_were_not_compared_are_named():
-    assert "Not compared: m4, m5." in survivor(with_log(1, 3, 9), blank(2), blank(3)).evidence
+    assert "Not compared: m4, m5." in survivor(with_log(1, 3, 9), blank(2), blank(3)).cause
     assert survivor(with_log(1, 3, 9), *map(blank, range(2, 6))).summary == "m1 is the best survivor"
 
 
@@ -138,7 +138,7 @@ def test_a_better_way_replaces_all_advice_to_force(flags, term, etcd, seen, word
 def test_the_survivor_is_a_part_of_the_finding_about_the_quorum(flags):
     alone = member(1, status=replace(STATUS, leader_id=0), repair=with_log(1, 3, 9, voters=3, **flags))
     (quorum,) = findings([alone, member(2, status=None), member(3, status=None)])
-    assert [(one.check, one.member) for one in quorum.symptoms] == [
+    assert [(one.kind, one.member) for one in quorum.symptoms] == [
         ("survivor", "m1"),
         ("member", "m2"),
         ("member", "m3"),
@@ -187,5 +187,5 @@ def test_an_automatic_removal_is_announced(voters, words):
 
 def test_different_flags_are_a_finding():
     (found,) = findings([running(1), running(2, {"auto_join": False}), running(3, {"auto_repair": False})])
-    assert found.check == "flags"
-    assert found.evidence == "m1: --auto-join --auto-repair. m2: --auto-repair. m3: --auto-join."
+    assert found.kind == "flags"
+    assert found.cause == "m1: --auto-join --auto-repair. m2: --auto-repair. m3: --auto-join."

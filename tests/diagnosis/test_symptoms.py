@@ -28,7 +28,7 @@ def judged(*, third=None, **facts):
 
 
 def checks(report):
-    return [(one.level, one.check, one.member) for one in report.findings]
+    return [(one.level, one.kind, one.member) for one in report.findings]
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_with_two_histories_the_only_commands_are_backups():
     probed = ProbeResults([probe(1, keys=0), probe(2, keys=1200)], OTHER_DATA)
     report = judged(third=member(3, status=None), reach=Reach(True, {0xA1: {0xA2}}), probed=probed)
     assert checks(report) == [("action", "history", ""), ("action", "member", "m3")]
-    assert "At http://m2:2379: revision 7, 1,200 keys" in report.findings[0].evidence
+    assert "At http://m2:2379: revision 7, 1,200 keys" in report.findings[0].cause
     assert ["snapshot save" in line for one in report.findings for line in one.commands] == [True, True]
 
 

@@ -6,10 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.errors import DATA_LOSS, UNAVAILABLE
 from kvorum.server.integrity import NOT_CAUGHT_UP, TABLE, WRONG_DATA, Cause, Integrity
-from kvorum.telemetry.problem_kinds import KINDS
+from kvorum.telemetry.problem_kinds import FILES_ARE_DELETED, KINDS
 
 RAFT = {"vote", "acknowledge", "campaign"}
 ALL = RAFT | {"authenticate", "read", "read_linearizably", "keep_leading", "upload"}

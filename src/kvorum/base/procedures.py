@@ -12,11 +12,11 @@ COMPARE_SIDES: Final = (
     " data directory, and compare their revisions and numbers of keys with `kvorumutl snapshot status FILE`"
     " or `kvorumutl verify DATA_DIR`."
 )
-OR_HAS_MOVED: Final = "or cannot return to its listed addresses"
-"""Continues the condition of a forced start, if members run at other addresses than the listed ones."""
-_ADD: Final = (
+ADD_MEMBER: Final = (
     "run `kvorumctl member add NAME --learner --peer-urls URL` (retry while it says 'unhealthy cluster'),"
-    " start the member with the printed settings, and run `kvorumctl member promote --wait NEW_ID`."
+    " start the member with the printed settings, and run `kvorumctl member promote --wait NEW_ID`. If it"
+    " says 'too many learner members', leave out --learner and the promotion, but check URL first, because a"
+    " voter counts towards the quorum at once."
 )
 
 
@@ -25,7 +25,7 @@ def replace_member(member: str) -> str:
     return (
         f"Procedure replace-member for {member}: check that the other members have a quorum without it. Stop"
         " it, move its data directory away and keep it, and run `kvorumctl member remove ID` if it is listed."
-        f" Then {_ADD} Writes that only this member has are lost."
+        f" Then {ADD_MEMBER} Writes that only this member has are lost."
     )
 
 
@@ -52,7 +52,7 @@ def force_new_cluster(survivor: str) -> str:
         " directory, and move the others' data directories away. Start the survivor once with"
         " --force-new-cluster, and give that flag to no other member. If its peer URL has changed, run"
         " `kvorumctl member update ID --peer-urls URL` for it. Others that have --auto-join, and its"
-        f" current address in --initial-cluster, join when you start them. For each of the rest, {_ADD}"
+        f" current address in --initial-cluster, join when you start them. For each of the rest, {ADD_MEMBER}"
         " Writes that only the other members had are lost."
     )
 

@@ -153,7 +153,7 @@ class WorkCounts(_message.Message):
     def __init__(self, age_seconds: _Optional[float] = ..., failed: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class RepairStatus(_message.Message):
-    __slots__ = ("name", "state", "member_id", "cluster_id", "leader_id", "last_term", "last_index", "is_damaged", "members", "auto_join", "auto_repair", "auto_remove_after_seconds", "force_new_cluster", "stays_learner", "recent_repairs", "last_repair_age_seconds", "set_aside_copies", "set_aside_bytes", "set_aside_path", "problems", "waiting", "advice", "survivor", "former_id", "empty_join_age_seconds", "conclusions")
+    __slots__ = ("name", "state", "member_id", "cluster_id", "leader_id", "last_term", "last_index", "is_damaged", "members", "auto_join", "auto_repair", "auto_remove_after_seconds", "force_new_cluster", "stays_learner", "recent_repairs", "last_repair_age_seconds", "set_aside_copies", "set_aside_bytes", "set_aside_path", "problems", "waiting", "advice", "survivor", "former_id", "empty_join_age_seconds", "conclusions", "wait")
     NAME_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -180,6 +180,7 @@ class RepairStatus(_message.Message):
     FORMER_ID_FIELD_NUMBER: _ClassVar[int]
     EMPTY_JOIN_AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
     CONCLUSIONS_FIELD_NUMBER: _ClassVar[int]
+    WAIT_FIELD_NUMBER: _ClassVar[int]
     name: str
     state: str
     member_id: int
@@ -206,7 +207,26 @@ class RepairStatus(_message.Message):
     former_id: int
     empty_join_age_seconds: float
     conclusions: _containers.RepeatedCompositeFieldContainer[Conclusion]
-    def __init__(self, name: _Optional[str] = ..., state: _Optional[str] = ..., member_id: _Optional[int] = ..., cluster_id: _Optional[int] = ..., leader_id: _Optional[int] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., is_damaged: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[KnownMember, _Mapping]]] = ..., auto_join: _Optional[bool] = ..., auto_repair: _Optional[bool] = ..., auto_remove_after_seconds: _Optional[float] = ..., force_new_cluster: _Optional[bool] = ..., stays_learner: _Optional[bool] = ..., recent_repairs: _Optional[int] = ..., last_repair_age_seconds: _Optional[float] = ..., set_aside_copies: _Optional[int] = ..., set_aside_bytes: _Optional[int] = ..., set_aside_path: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., waiting: _Optional[_Iterable[_Union[WaitingMember, _Mapping]]] = ..., advice: _Optional[str] = ..., survivor: _Optional[str] = ..., former_id: _Optional[int] = ..., empty_join_age_seconds: _Optional[float] = ..., conclusions: _Optional[_Iterable[_Union[Conclusion, _Mapping]]] = ...) -> None: ...
+    wait: Wait
+    def __init__(self, name: _Optional[str] = ..., state: _Optional[str] = ..., member_id: _Optional[int] = ..., cluster_id: _Optional[int] = ..., leader_id: _Optional[int] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., is_damaged: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[KnownMember, _Mapping]]] = ..., auto_join: _Optional[bool] = ..., auto_repair: _Optional[bool] = ..., auto_remove_after_seconds: _Optional[float] = ..., force_new_cluster: _Optional[bool] = ..., stays_learner: _Optional[bool] = ..., recent_repairs: _Optional[int] = ..., last_repair_age_seconds: _Optional[float] = ..., set_aside_copies: _Optional[int] = ..., set_aside_bytes: _Optional[int] = ..., set_aside_path: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., waiting: _Optional[_Iterable[_Union[WaitingMember, _Mapping]]] = ..., advice: _Optional[str] = ..., survivor: _Optional[str] = ..., former_id: _Optional[int] = ..., empty_join_age_seconds: _Optional[float] = ..., conclusions: _Optional[_Iterable[_Union[Conclusion, _Mapping]]] = ..., wait: _Optional[_Union[Wait, _Mapping]] = ...) -> None: ...
+
+class Wait(_message.Message):
+    __slots__ = ("obstacle", "remedies")
+    OBSTACLE_FIELD_NUMBER: _ClassVar[int]
+    REMEDIES_FIELD_NUMBER: _ClassVar[int]
+    obstacle: str
+    remedies: _containers.RepeatedCompositeFieldContainer[Remedy]
+    def __init__(self, obstacle: _Optional[str] = ..., remedies: _Optional[_Iterable[_Union[Remedy, _Mapping]]] = ...) -> None: ...
+
+class Remedy(_message.Message):
+    __slots__ = ("kind", "names", "option")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    OPTION_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    names: _containers.RepeatedScalarFieldContainer[str]
+    option: str
+    def __init__(self, kind: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ..., option: _Optional[str] = ...) -> None: ...
 
 class Conclusion(_message.Message):
     __slots__ = ("kind", "member", "headline", "advice", "cause")
@@ -223,14 +243,18 @@ class Conclusion(_message.Message):
     def __init__(self, kind: _Optional[str] = ..., member: _Optional[str] = ..., headline: _Optional[str] = ..., advice: _Optional[str] = ..., cause: _Optional[str] = ...) -> None: ...
 
 class WaitingMember(_message.Message):
-    __slots__ = ("name", "cause", "age_seconds")
+    __slots__ = ("name", "cause", "age_seconds", "obstacle", "advice")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
     AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    OBSTACLE_FIELD_NUMBER: _ClassVar[int]
+    ADVICE_FIELD_NUMBER: _ClassVar[int]
     name: str
     cause: str
     age_seconds: float
-    def __init__(self, name: _Optional[str] = ..., cause: _Optional[str] = ..., age_seconds: _Optional[float] = ...) -> None: ...
+    obstacle: str
+    advice: str
+    def __init__(self, name: _Optional[str] = ..., cause: _Optional[str] = ..., age_seconds: _Optional[float] = ..., obstacle: _Optional[str] = ..., advice: _Optional[str] = ...) -> None: ...
 
 class KnownMember(_message.Message):
     __slots__ = ("id", "name", "is_learner", "client_urls")
@@ -273,20 +297,22 @@ class StoredRecords(_message.Message):
     def __init__(self, kind: _Optional[str] = ..., records: _Optional[int] = ..., size_bytes: _Optional[int] = ...) -> None: ...
 
 class CurrentProblem(_message.Message):
-    __slots__ = ("kind", "summary", "cause", "advice", "is_urgent", "age_seconds")
+    __slots__ = ("kind", "summary", "cause", "advice", "is_urgent", "age_seconds", "wait")
     KIND_FIELD_NUMBER: _ClassVar[int]
     SUMMARY_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
     ADVICE_FIELD_NUMBER: _ClassVar[int]
     IS_URGENT_FIELD_NUMBER: _ClassVar[int]
     AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    WAIT_FIELD_NUMBER: _ClassVar[int]
     kind: str
     summary: str
     cause: str
     advice: str
     is_urgent: bool
     age_seconds: float
-    def __init__(self, kind: _Optional[str] = ..., summary: _Optional[str] = ..., cause: _Optional[str] = ..., advice: _Optional[str] = ..., is_urgent: _Optional[bool] = ..., age_seconds: _Optional[float] = ...) -> None: ...
+    wait: Wait
+    def __init__(self, kind: _Optional[str] = ..., summary: _Optional[str] = ..., cause: _Optional[str] = ..., advice: _Optional[str] = ..., is_urgent: _Optional[bool] = ..., age_seconds: _Optional[float] = ..., wait: _Optional[_Union[Wait, _Mapping]] = ...) -> None: ...
 
 class CertificateInUse(_message.Message):
     __slots__ = ("use", "file", "subject", "end_seconds", "begin_seconds")

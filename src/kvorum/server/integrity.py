@@ -16,8 +16,8 @@ from collections.abc import Iterable, Mapping
 from enum import Enum, IntEnum
 from typing import Final, NamedTuple, final
 
-from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.errors import DATA_LOSS, UNAVAILABLE, EtcdError
+from kvorum.telemetry.problem_kinds import FILES_ARE_DELETED
 
 WRONG_DATA: Final = "kvorum: this member's data differs from that of the other members; use another member"
 NOT_CAUGHT_UP: Final = "kvorum: this member has not caught up with its cluster; use another member"

@@ -22,7 +22,7 @@ urgent: Final = partial(Kind, is_urgent=True)
 RETRIES: Final = "The member retries by itself."
 RELOAD: Final = "Correct the files. Their old content stays in use, but the member would not start again."
 _PLANNED: Final = "Follow the steps that kvorumctl doctor shows."
-"""A member replaces this with the remedies for the cluster's state (``member/integrity/advice.py``)."""
+"""A member replaces this with the remedies for the cluster's state (``advice/obstacles.py``)."""
 _RENEW: Final = (
     "Renew it, for example with kvorumutl cert renew, and replace its files, which are reloaded without a"
     " restart. If it is a CA that is no longer needed, remove it from the file."
@@ -43,8 +43,24 @@ IF_OTHER_FILES_ARE_WANTED: Final = (
 DELETED_FILES: Final = "deleted-files"
 _CHOOSE: Final = procedures.choose_history()
 _REPLACE: Final = procedures.replace_member("this member")
-SAVE_OPEN_FILES: Final = "kvorumctl snapshot save --allow-stale rescued.db"
-"""In the advice of ``DELETED_FILES``, a member replaces this with the command for its own address."""
+FILES_ARE_DELETED: Final = (
+    "kvorum: this member's files were deleted; use another member, and do not stop this one before you have"
+    " run kvorumctl doctor"
+)
+"""The reason for each refusal, and for the failure of ``/health``, while a member's files are deleted."""
+
+
+def deleted_files(command: str) -> Kind:
+    """Return the kind ``DELETED_FILES``, with the command that saves a member's open files."""
+    return urgent(
+        "The member's files were deleted, so it acknowledges no writes and does not vote",
+        "Do not stop or restart it yet, because its open files may be the last copy of the data. Save them"
+        f" to another disk with `{command}`, adding your options for TLS and --user. If the other"
+        f" members accept writes, replace this one, which --auto-repair does by itself. {_REPLACE} Otherwise"
+        " save every member, and restore the one with the highest applied index in kvorumctl endpoint"
+        f" status. {procedures.restore_backup()}",
+    )
+
 
 KINDS: Final = {
     "certificate-expiry": Kind("A certificate in use expires soon", _RENEW),
@@ -77,14 +93,7 @@ KINDS: Final = {
         " chown -R and chmod -R u+rwX. If the cause is an I/O error or a read-only file system, check the"
         " disk and its mount.",
     ),
-    DELETED_FILES: urgent(
-        "The member's files were deleted, so it acknowledges no writes and does not vote",
-        "Do not stop or restart it yet, because its open files may be the last copy of the data. Save them"
-        f" to another disk with `{SAVE_OPEN_FILES}`, adding your options for TLS and --user. If the other"
-        f" members accept writes, replace this one, which --auto-repair does by itself. {_REPLACE} Otherwise"
-        " save every member, and restore the one with the highest applied index in kvorumctl endpoint"
-        f" status. {procedures.restore_backup()}",
-    ),
+    DELETED_FILES: deleted_files("kvorumctl snapshot save --allow-stale rescued.db"),
     "directory": urgent(
         "The member's directory was replaced while it ran",
         f"{BACK_UP_BOTH} To continue with the files that the member had open, undo the mount, the unmount"

@@ -7,8 +7,9 @@ failure here, with the current cause, and clears it after its next success. The 
 
 import time
 from collections.abc import Callable, Mapping
-from typing import Final, NamedTuple, final
+from typing import Final, final
 
+from kvorum.advice.findings import Finding, Level
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problem_kinds import DELETED_FILES, KINDS, Kind
 
@@ -16,17 +17,6 @@ _LOG_SECONDS: Final = 10.0
 """The least time between two lines about one problem, because a cause may differ at each attempt."""
 _AFTER_DELETION: Final = f"Solve the problem {DELETED_FILES} first, because it is the likely cause."
 """Most background jobs need the data directory, and their own advice would blame a disk or the archive."""
-
-
-class Problem(NamedTuple):
-    """A failure that has not ended. Only root sees ``cause``, which may name files and addresses."""
-
-    kind: str
-    summary: str
-    cause: str
-    advice: str
-    is_urgent: bool
-    since: float
 
 
 @final
@@ -40,7 +30,7 @@ class Problems:
         """How many different causes of a problem the log gets without delay."""
         self._kinds: Final = dict(KINDS)
         self._causes: Final[dict[str, set[str]]] = {}
-        self._by_kind: Final[dict[str, Problem | None]] = {}
+        self._by_kind: Final[dict[str, Finding | None]] = {}
         self._logged: Final[dict[str, tuple[str, float]]] = {}
         """The last cause and advice of each current problem that the log has, and when it was written."""
         self._polled: Final[dict[str, list[Callable[[], str]]]] = {}
@@ -50,17 +40,30 @@ class Problems:
         self._kinds.update(kinds)
 
     def report(
-        self, kind: str, cause: object, variant: Kind | None = None, *, line: str = "", **fields: object
+        self,
+        kind: str,
+        cause: object,
+        variant: Kind | None = None,
+        *,
+        wait: Finding | None = None,
+        line: str = "",
+        **fields: object,
     ) -> None:
         """Record a problem, or its new cause. The log gets ``line``, or else the summary, with ``fields``.
 
-        ``variant`` replaces the kind's texts and urgency, if they depend on the member's state.
+        ``variant`` replaces the kind's texts and urgency, if they depend on the member's state. ``wait``
+        replaces the advice with its remedies.
         """
         summary, advice, is_urgent = variant or self._kinds[kind]
         if not is_urgent and self._by_kind.get(DELETED_FILES):
-            advice = _AFTER_DELETION
+            advice, wait = _AFTER_DELETION, None
         now, known, text = self.now(), self._by_kind.get(kind), str(cause)
-        self._by_kind[kind] = Problem(kind, summary, text, advice, is_urgent, known.since if known else now)
+        level: Level = "action" if is_urgent else "warning"
+        found = Finding(level, kind, "", summary, text, advice, since=known.since if known else now)
+        if wait is not None and wait.obstacle is not None:
+            advice, fields["obstacle"] = wait.advice, wait.obstacle.name
+            found = found._replace(advice=advice, obstacle=wait.obstacle, remedies=wait.remedies)
+        self._by_kind[kind] = found
         logged, causes = self._logged.get(kind), self._causes.setdefault(kind, set())
         said = f"{text} {advice}"
         if is_early := said not in causes and len(causes) < self.causes_at_once:
@@ -97,7 +100,7 @@ class Problems:
             if causes or kind not in self._by_kind or self._by_kind[kind] is not None:
                 self.update(kind, "; ".join(dict.fromkeys(causes)))
 
-    def current(self) -> list[Problem]:
+    def current(self) -> list[Finding]:
         """Return the problems that have not ended."""
         return [problem for problem in self._by_kind.values() if problem is not None]
 

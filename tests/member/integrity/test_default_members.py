@@ -291,7 +291,7 @@ def test_a_default_member_refuses_what_is_shown_to_be_unsafe(statuses, observed,
 def test_a_copy_is_to_be_confirmed_only_as_a_late_remedy(statuses, silent, count):
     _, told = decision(*statuses, silent=silent)
     assert told.count("rm DATA_DIR") == count
-    assert not count or told.index("First bring back") < told.index("rm DATA_DIR")
+    assert not count or told.index("Bring back") < told.index("rm DATA_DIR")
 
 
 def test_outdated_files_are_never_to_be_confirmed():

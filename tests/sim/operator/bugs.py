@@ -15,9 +15,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from kvorum.advice import choice
 from kvorum.cluster.peer.gate import PeerGate
 from kvorum.features.scrub import record
-from kvorum.member.integrity import advice, comparison, evidence, exchange, monitor, plan_start, planner
+from kvorum.member.integrity import comparison, evidence, exchange, monitor, plan_start, planner
 from kvorum.member.integrity.records import MemberRecords
 from kvorum.member.integrity.self_repair import admission_planner
 from kvorum.member.integrity.states import DataState, ReadFiles, become
@@ -122,7 +123,7 @@ OPERATOR_BUGS: Final = {
     ),
     "advise-itself": _bug(
         "each member names itself as the best survivor",
-        ((advice, "ranked", lambda _original: list),),
+        ((choice, "ranked", lambda _original: list),),
         ("same-advice",), 20, _doing("never_mount", members=5),
     ),
     "join-without-proof": _bug(

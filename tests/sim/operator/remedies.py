@@ -4,11 +4,12 @@ import re
 from itertools import combinations
 from typing import Final, final
 
+from kvorum.advice.findings import Finding
+from kvorum.advice.obstacles import Obstacle
+from kvorum.advice.remedies import Remedy, RemedyKind
 from kvorum.base.procedures import rejoin_member
-from kvorum.member.integrity.advice import Explanation, Remedy, RemedyKind
 from kvorum.sim.trace import ViolationError
 from kvorum.storage.layout import IDENTITY_FILE
-from kvorum.telemetry.problems import Problem
 from tests.sim.operator.commands import member_remove, member_update
 from tests.sim.operator.hosts import Hosts
 from tests.sim.operator.writes import WriteChecker
@@ -16,7 +17,19 @@ from tests.sim.storms.member import StormMember
 
 READING_SECONDS: Final = 5.0
 """For so long, neither the hosts nor the advice must change before the operator acts."""
+_ENDS_BY_ITSELF: Final = (
+    Obstacle.NO_FLAGS,
+    Obstacle.UNREACHABLE,
+    Obstacle.NO_HEALTHY_VOTER,
+    Obstacle.OWN_DISK,
+)
+"""The simulated faults that cause these waits end without an operator."""
 _ABOUT_ITSELF: Final = (
+    RemedyKind.CONFIRM_NEW,
+    RemedyKind.MOVE_BACK,
+    RemedyKind.SWAP_BACK,
+    RemedyKind.REJOIN,
+    RemedyKind.REMOVE_GONE,
     RemedyKind.TAKE_NAME,
     RemedyKind.RESTART,
     RemedyKind.EMPTY,
@@ -26,22 +39,25 @@ _ABOUT_ITSELF: Final = (
 )
 
 
-def _advice_of(host: StormMember) -> Explanation | None:
+def _advice_of(host: StormMember) -> Finding | None:
     if host.exits_as_removed and rejoin_member(host.config.name) in host.exit_advice:
-        return Explanation(
-            "it was removed", (Remedy(RemedyKind.EMPTY, (host.config.name,), host.exit_advice),)
+        remedies = (Remedy(RemedyKind.EMPTY, (host.config.name,)),)
+        return Finding(
+            "action", "", host.config.name, "", "it was removed", host.exit_advice, remedies=remedies
         )
     waits = [] if host.self_repair is None else host.self_repair.shell.waits
-    return next((one.why for one in waits if one.why.remedies), None)
+    return next(
+        (one.why for one in waits if one.why.is_urgent and one.why.obstacle not in _ENDS_BY_ITSELF), None
+    )
 
 
-def _problems(host: StormMember) -> list[Problem]:
+def _problems(host: StormMember) -> list[Finding]:
     if host.running is not None:
         return list(host.running.node.problems.current())
     return [] if host.self_repair is None else list(host.self_repair.shell.problems.current())
 
 
-def _has_printed(host: StormMember, advice: Explanation) -> bool:
+def _has_printed(host: StormMember, advice: Finding) -> bool:
     return advice.advice in (host.exit_advice, *(problem.advice for problem in _problems(host)))
 
 
@@ -92,20 +108,28 @@ class Remedies:
 
     def _compare(self) -> None:
         hosts, last = self._hosts, self._last
-        general = [one for one in hosts.members if one in last and last[one][-1].kind not in _ABOUT_ITSELF]
+        own = {one for one in last if any(remedy.kind in _ABOUT_ITSELF for remedy in last[one])}
+        general = [one for one in hosts.members if one in last and one not in own]
         for one, other in combinations(general, 2):
             if last[one] != last[other] and hosts.reached_by(one) == hosts.reached_by(other):
                 what = f"{one.name} advises {_text(last[one])}, but {other.name} {_text(last[other])}"
                 raise ViolationError("same-advice", what)
 
-    def _take(self, host: StormMember, remedy: Remedy, why: Explanation) -> bool:
+    def _take(self, host: StormMember, remedy: Remedy, why: Finding) -> bool:
         """Carry out a remedy, and return whether it applies."""
         hosts, cause = self._hosts, why.cause
-        named = [one for one in hosts.members if one.config.name in remedy.names]
+        is_about_others = remedy.kind in (RemedyKind.FINISH_RESTORE, RemedyKind.UNLIST_STRANGER)
+        named = [one for one in hosts.members if one.config.name in remedy.names and not is_about_others]
         match remedy.kind:
             case _ if host in hosts.clones:
                 hosts.stop(host)
-            case RemedyKind.START | RemedyKind.FINISH | RemedyKind.FOUND:
+            case (
+                RemedyKind.START
+                | RemedyKind.FINISH
+                | RemedyKind.FINISH_RESTORE
+                | RemedyKind.FOUND
+                | RemedyKind.UNLIST_STRANGER
+            ):
                 return any(map(hosts.bring_back, named or hosts.members))
             case RemedyKind.CONFIRM_COPY if not any(one.name in hosts.round.lost for one in named):
                 for one in named:
@@ -121,9 +145,11 @@ class Remedies:
                 return self._force_instead(remedy)
             case RemedyKind.CHOOSE:
                 self._choose(cause)
-            case RemedyKind.EMPTY:
+            case RemedyKind.EMPTY | RemedyKind.REJOIN:
                 self._empty(self._forced_by_mistake(host, why) or [host], cause)
-            case RemedyKind.UPDATE_MEMBER if hosts.cluster.leader() is not None:
+            case RemedyKind.UPDATE_MEMBER | RemedyKind.SEPARATE_COPY | RemedyKind.ANNOUNCE_COPY if (
+                hosts.cluster.leader() is not None
+            ):
                 hosts.cluster.spawn(member_update(hosts, (named or [host])[0]))
             case RemedyKind.TAKE_NAME:
                 hosts.cluster.spawn(member_remove(hosts, host))
@@ -144,7 +170,7 @@ class Remedies:
             host.volume.unlink(str(host.config.member_path / IDENTITY_FILE))
         self._hosts.force(host)
 
-    def _forced_by_mistake(self, host: StormMember, why: Explanation) -> list[StormMember]:
+    def _forced_by_mistake(self, host: StormMember, why: Finding) -> list[StormMember]:
         """Return the members that a removed one offers to stop instead, if it has more writes than they."""
         hosts, required = self._hosts, self._writes.required
         if not hosts.round.is_forked or (offer := re.search(r"stop (.*?) instead", why.advice)) is None:
@@ -157,7 +183,7 @@ class Remedies:
         """Take the alternative to ``kvorumutl repair``, which is not simulated."""
         hosts = self._hosts
         for host in hosts.members:
-            if f"force-new-cluster from {host.config.name} instead" in remedy.text:
+            if host.config.name == remedy.option:
                 hosts.round.is_forked = True
                 self._force(host)
                 return True

@@ -6,7 +6,8 @@ from dataclasses import replace
 from typing import Any, Final, NamedTuple
 from unittest.mock import patch
 
-from kvorum.base.survivors import ranked
+from kvorum.advice import choice
+from kvorum.advice.choice import ranked
 from kvorum.member.integrity import (
     advice,
     comparison,
@@ -125,8 +126,8 @@ BUGS: Final = {
         (planner, "decide", lambda state, seen: decide(state, replace(seen, directory=Directory.SAME))),
     ),
     "only-positions-count": _bug("histories", 2, "down, rollback", (history, "first_conflict", _always(0))),
-    "each-names-itself": _bug("advice", 2, "move, wipe", (advice, "ranked", list)),
-    "worst-survivor": _bug("advice", 2, "down, move", (advice, "ranked", lambda found: ranked(found)[::-1])),
+    "each-names-itself": _bug("advice", 2, "move, wipe", (choice, "ranked", list)),
+    "worst-survivor": _bug("advice", 2, "down, move", (choice, "ranked", lambda found: ranked(found)[::-1])),
     "old-copy-is-trusted": _bug(
         "writes", 2, "down, old copy", (plan_start, "_recover", _always(become(DataState.RUNNING, Start())))
     ),
@@ -155,7 +156,7 @@ BUGS: Final = {
     "witness-is-ignored": _default_bug("founding: an ID", 1, "wipe", (founding, "_has_served", _always(0))),
     "no-id-is-taken": _default_bug("strength", 1, "wipe", (founding, "_unused_id", _always(None))),
     "no-advice-to-replace": _default_bug(
-        "strength", 1, "wipe", (advice, "emptied", _always(advice.Explanation("")))
+        "strength", 1, "wipe", (advice, "emptied", _always(advice.passing("")))
     ),
     "loss-is-ignored": _default_bug(
         "writes",

@@ -65,8 +65,8 @@ from collections.abc import Sequence
 from itertools import permutations
 from typing import Final
 
+from kvorum.advice.remedies import RemedyKind
 from kvorum.cluster.request_ids import is_self_chosen
-from kvorum.member.integrity.advice import RemedyKind
 from kvorum.member.integrity.history import FIRST_TERM
 from kvorum.member.integrity.states import (
     HISTORY,
@@ -84,7 +84,13 @@ from tests.sim.repair_model.world import BrokenRuleError, ModelDisk, ModelHost, 
 
 _MAX_ENTRIES: Final = 80
 """No repair needs so many. Endless elections or repairs are no cycle of states, because the log grows."""
-_OWN_REMEDIES: Final = (RemedyKind.OWN_FILES, RemedyKind.REPLACE)
+_OWN_REMEDIES: Final = (
+    RemedyKind.OWN_FILES,
+    RemedyKind.REPLACE,
+    RemedyKind.MOVE_BACK,
+    RemedyKind.SWAP_BACK,
+    RemedyKind.CONFIRM_NEW,
+)
 """They concern only the member that gives them."""
 
 

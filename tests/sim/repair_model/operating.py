@@ -18,9 +18,9 @@ includes confirming a stale copy and choosing either history. The model assumes 
 from collections.abc import Callable, Iterator
 from functools import partial
 
+from kvorum.advice.remedies import Remedy, RemedyKind
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.member.integrity.advice import Remedy, RemedyKind
 from kvorum.member.integrity.states import DataState, Exit, StopAsRemoved, Wait
 from kvorum.member.integrity.status import FileState
 from tests.sim.repair_model import consensus, events, judge, members, observing
@@ -171,9 +171,9 @@ def _ways_to_follow(world: ModelWorld, adviser: ModelHost, remedy: Remedy) -> It
             is_single = not any(judge.have_parted(host.disk, adviser.disk) for host in world.hosts)
             if is_single and adviser.disk.log.is_restored and adviser.state is DataState.OTHER_HISTORY:
                 yield text, partial(_discard, world, [adviser])  # it was restored after its ID had served
-        case RemedyKind.REPLACE | RemedyKind.ADD:
+        case RemedyKind.REPLACE | RemedyKind.ADD | RemedyKind.REMOVE_AND_ADD:
             yield from _replacements(world, adviser)
-        case RemedyKind.EMPTY:
+        case RemedyKind.EMPTY | RemedyKind.REJOIN:
             yield text, partial(_discard, world, [adviser])
         case RemedyKind.STOP_FORCED:
             others = [host for host in world.hosts if judge.have_parted(host.disk, adviser.disk)]
@@ -181,9 +181,11 @@ def _ways_to_follow(world: ModelWorld, adviser: ModelHost, remedy: Remedy) -> It
                 yield text, partial(_discard, world, others)
         case RemedyKind.NEWER_FILES:
             yield text, partial(_discard, world, named)
-        case RemedyKind.STOP_CLONE if _is_surplus(world, adviser):
+        case RemedyKind.STOP_CLONE | RemedyKind.STOP_COPY if _is_surplus(world, adviser):
             yield text, partial(_discard, world, [adviser])
-        case RemedyKind.UPDATE_MEMBER if world.spare in named:
+        case RemedyKind.UPDATE_MEMBER | RemedyKind.SEPARATE_COPY | RemedyKind.ANNOUNCE_COPY if (
+            world.spare in named
+        ):
             yield from _updates(world, world.spare)
         case RemedyKind.TAKE_NAME:
             for leader in world.leaders():

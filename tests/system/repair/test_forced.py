@@ -145,7 +145,7 @@ def test_a_member_that_knows_of_a_survivor_at_a_new_address_does_not_vote(form):
         member.start(wait=False).wait_log(f"which has removed {member.name}")
 
     survivor.kill()
-    second.wait_log("First bring back the forced member")
+    second.wait_log("Bring back the forced member")
     third.kill()
     third.start(wait=False).wait_log("the cluster has no quorum")
     survivor.start()

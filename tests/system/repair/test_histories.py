@@ -119,7 +119,7 @@ def test_tied_survivors_and_doctor_give_the_same_advice(form, doctor):
         return said.pop() if len(said) == 1 and "which is m1" in min(said) else None
 
     advice = wait_until(agreed, "the same advice", 60)
-    assert advice.startswith("First bring back m3, m4")
+    assert advice.startswith("Bring back m3, m4")
     assert wait_finding(partial(doctor, at(cluster.members[1])), "survivor", advice)["member"] == "m1"
 
 

@@ -44,7 +44,7 @@ def test_two_moved_members_keep_the_writes_that_the_third_lacks(form, remedy):
         member.start(wait=False)
     for member in moved:
         line = member.wait_log("If the files of m1, m2 were copied")
-        assert line.index("bring back m3") < line.index("rm DATA_DIR") < line.index("--force-new")
+        assert line.index("Bring back m3") < line.index("rm DATA_DIR") < line.index("--force-new")
         assert "which is m3" not in line
     if remedy == "start the third":
         stale.start()
@@ -84,7 +84,7 @@ def test_waiting_members_notice_their_volumes(form):
     for member in cluster.members:
         member.start(wait=False)
     for member in late:
-        member.wait_log("First bring back m1, m2: check that the volume is mounted")
+        member.wait_log("Bring back m1, m2: check that the volume is mounted")
     for member, volume in zip(late, volumes, strict=True):
         mount(member, volume)
     assert wait_voters(cluster, late[0], 3) == before

@@ -22,7 +22,6 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.service import Methods, Responder, Writes, apply_request, known_fields, parse
 from kvorum.base import limits
-from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import UnaryHandler
@@ -38,6 +37,7 @@ from kvorum.state.auth.coverage import is_valid_permission_range
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, check_name
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problem_kinds import FILES_ARE_DELETED
 
 _SERVICE: Final = "/etcdserverpb.Auth/"
 _MAX_ROLE_BYTES: Final = 4 * 1024 * 1024

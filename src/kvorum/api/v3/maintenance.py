@@ -15,7 +15,6 @@ from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.interceptors.request_checks import SNAPSHOT
 from kvorum.api.v3.service import Methods, Responder, Writes, only_request, parse, parse_streamed
 from kvorum.base import limits
-from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import RESOURCE_EXHAUSTED, UNKNOWN, EtcdError
@@ -48,6 +47,7 @@ from kvorum.server.versions.downgrade import Downgrade
 from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NONE, name_of
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problem_kinds import FILES_ARE_DELETED
 
 BLOB_BYTES: Final = 32 * 1024
 """Data in one response of ``Maintenance.Snapshot`` (etcd ``v3rpc/maintenance.go``:

@@ -7,7 +7,7 @@ no advice of their own.
 from collections.abc import Iterable
 from typing import Final
 
-from kvorum.diagnosis.doctor.findings import Trouble
+from kvorum.advice.findings import Finding
 from kvorum.diagnosis.doctor.observe import RENEW
 
 _PEERS: Final = "scrub scrub-overdue corruption-check compaction-hash-check remove-member elections"
@@ -63,38 +63,38 @@ _EXPLAINS: Final = {
 """The causes, the most serious first, with their symptoms on any member and on the same member."""
 
 
-def with_symptoms(findings: Iterable[Trouble]) -> list[Trouble]:
+def with_symptoms(findings: Iterable[Finding]) -> list[Finding]:
     """Return the causes, the most serious first. No warning hides a finding that needs action."""
     rank = {name: place for place, name in enumerate(_EXPLAINS)}
-    groups: list[list[Trouble]] = []
+    groups: list[list[Finding]] = []
     for found in sorted(findings, key=lambda one: (one.level != "action", rank.get(_name(one), len(rank)))):
         group = next((group for group in groups if any(_explains(one, found) for one in group)), None)
         groups.append([found]) if group is None else group.append(found)
     return [_joined(*group) for group in groups]
 
 
-def _name(found: Trouble) -> str:
-    return found.cause or found.check
+def _name(found: Finding) -> str:
+    return found.group or found.kind
 
 
-def _explains(cause: Trouble, other: Trouble) -> bool:
+def _explains(cause: Finding, other: Finding) -> bool:
     anywhere, at_member = _EXPLAINS.get(_name(cause), ("", ""))
-    if _name(cause) in ("expired", "refused-peers") and RENEW in other.advice:
+    if _name(cause) in ("expired", "refused-peers") and RENEW in other.remedies:
         return True
     is_here = bool(cause.member) and cause.member == other.member and _name(other) in at_member.split()
     return is_here or _name(other) in anywhere.split() or _is_same(cause, other)
 
 
-def _is_same(one: Trouble, other: Trouble) -> bool:
-    return (one.check, one.advice) == (other.check, other.advice)
+def _is_same(one: Finding, other: Finding) -> bool:
+    return (one.kind, one.advice) == (other.kind, other.advice)
 
 
-def _joined(first: Trouble, *rest: Trouble) -> Trouble:
+def _joined(first: Finding, *rest: Finding) -> Finding:
     same = [one for one in rest if _is_same(first, one) and one.level == first.level]
     others = dict.fromkeys(one.member for one in same if one.member not in ("", first.member))
     return first._replace(
         summary=first.summary
-        + (f" (also {', '.join(others)})" if others and first.cause != "expired" else ""),
+        + (f" (also {', '.join(others)})" if others and first.group != "expired" else ""),
         commands=list(dict.fromkeys(command for one in (first, *same) for command in one.commands)),
         symptoms=[part for one in (first, *rest) for part in (one._replace(symptoms=()), *one.symptoms)][1:],
     )

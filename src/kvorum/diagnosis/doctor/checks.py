@@ -6,6 +6,7 @@ All texts of a report are printable, although names, URLs and errors come from o
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple, final
 
+from kvorum.advice.findings import Finding, Level
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.causes import with_symptoms
@@ -13,8 +14,6 @@ from kvorum.diagnosis.doctor.client_work import why_unchecked, work_findings
 from kvorum.diagnosis.doctor.deleted_files import deletion_findings
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.findings import (
-    Level,
-    Trouble,
     backup_command,
     endpoints_of,
     name_at,
@@ -72,7 +71,7 @@ class MemberSummary(NamedTuple):
 class Diagnosis(NamedTuple):
     """The findings, the most urgent first. ``can_lose`` more voters may fail, if that is known."""
 
-    findings: Sequence[Trouble]
+    findings: Sequence[Finding]
     unchecked: Sequence[Unchecked] = ()
     members: Sequence[MemberSummary] = ()
     leader: str = ""
@@ -126,7 +125,7 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
         *read_findings(facts, shell),
         *(found for one in facts.members if one.status for found in work_findings(one, shell)),
     ]
-    causes = with_symptoms(map(without_own_conclusion, findings))
+    causes = with_symptoms(without_own_conclusion(found, facts) for found in findings)
     if facts.probed.has_hidden_split:  # a remedy that assumes one cluster might discard some writes
         causes[1:] = [one._replace(advice=_AFTER_SPLIT, commands=()) for one in causes[1:]]
     unchecked = _unchecked(facts, membership, findings)
@@ -141,12 +140,12 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
     )
 
 
-def _shown(facts: Facts, findings: Sequence[Trouble], unchecked: Sequence[Unchecked]) -> list[str]:
+def _shown(facts: Facts, findings: Sequence[Finding], unchecked: Sequence[Unchecked]) -> list[str]:
     """Return a sentence for each fact that was established, with where it holds."""
 
     def passed(check: str) -> list[str]:
         left_out = {name for one in unchecked if check in one.checks for name in one.members}
-        left_out |= {one.member for one in findings if one.check == check}
+        left_out |= {one.member for one in findings if one.kind == check}
         return [name_of(one) for one in facts.members if one.status and name_of(one) not in left_out]
 
     probes = [one for one in facts.probed.probes if one.members or one.revision]
@@ -181,7 +180,7 @@ class _Cluster:
         self._ctl: Final = shell.ctl
         self._membership: Final = membership
 
-    def findings(self) -> Iterator[Trouble]:
+    def findings(self) -> Iterator[Finding]:
         members = self._facts.members
         # Any endpoint may have measured the keys, so the sizes count only if all are of this cluster.
         keys = next((one.key_space for one in members if one.key_space), None)
@@ -203,7 +202,7 @@ class _Cluster:
 
     # --- members ------------------------------------------------------------------------------------------
 
-    def _lag(self, one: MemberFacts) -> Iterator[Trouble]:
+    def _lag(self, one: MemberFacts) -> Iterator[Finding]:
         if one.behind_entries and one.status and one.status.leader_id:
             is_far = one.behind_entries >= limits.FAR_BEHIND_ENTRIES and not one.member.is_learner
             name, seconds = name_of(one), limits.CATCH_UP_SECONDS
@@ -211,9 +210,9 @@ class _Cluster:
             advice = "Check its disk, CPU and network. After a start, it catches up by itself. To watch it:"
             commands = [self._ctl("endpoint", "status", endpoint=endpoints_of(self._facts.members))]
             level: Level = "action" if is_far else "warning"
-            yield Trouble(level, "lag", name, f"{name} lags behind", evidence, advice, commands)
+            yield Finding(level, "lag", name, f"{name} lags behind", evidence, advice, commands)
 
-    def _syncs(self, one: MemberFacts) -> Iterator[Trouble]:
+    def _syncs(self, one: MemberFacts) -> Iterator[Finding]:
         if not (found := sync_trouble(one)):
             return
         others = [other for other in self._membership.following if not sync_trouble(other)]
@@ -225,16 +224,16 @@ class _Cluster:
             advice, commands = " To see the requests that it delays:", [self._ctl("slow")] * one.is_kvorum
         yield found._replace(advice=found.advice + advice * bool(commands), commands=commands)
 
-    def _elections(self) -> Iterator[Trouble]:
+    def _elections(self) -> Iterator[Finding]:
         most = max(self._facts.members, key=lambda one: one.report.elections)
         if most.report.elections >= limits.FREQUENT_ELECTIONS:
             name, summary, minutes = name_of(most), "The leader changes often", RECENT_ELECTION_SECONDS / 60
             evidence = f"{name} has seen {most.report.elections} elections in the last {minutes:g} minutes."
             advice = "Look for slow disks, busy CPUs and lost packets. Otherwise raise --election-timeout."
             commands = [self._ctl("slow"), self._ctl("top", "--once")] if most.is_kvorum else []
-            yield Trouble("warning", "elections", name, summary, evidence, advice, commands)
+            yield Finding("warning", "elections", name, summary, evidence, advice, commands)
 
-    def _downgrade(self) -> Iterator[Trouble]:
+    def _downgrade(self) -> Iterator[Finding]:
         """Advise a cancellation only while no member is known to run the older release."""
         statuses = [probe.status for probe in self._facts.probed.probes if probe.status]
         enabled = next((one.downgradeInfo for one in statuses if one.downgradeInfo.enabled), None)
@@ -247,11 +246,11 @@ class _Cluster:
             advice += " If you no longer intend that, cancel it:"
             commands = [self._ctl("downgrade", "cancel")]
         summary = f"A downgrade to {target} is enabled"
-        yield Trouble("warning", "downgrade", "", summary, evidence, advice, commands)
+        yield Finding("warning", "downgrade", "", summary, evidence, advice, commands)
 
     # --- data ---------------------------------------------------------------------------------------------
 
-    def _archive(self) -> Iterator[Trouble]:
+    def _archive(self) -> Iterator[Finding]:
         """Judge the lowest lag, because one member that knows a change to be restorable is enough."""
         archiving = (one for one in self._facts.members if one.report.archive_max_lag_seconds)
         best = min(archiving, key=lambda one: one.report.archive_lag_seconds, default=None)
@@ -263,24 +262,24 @@ class _Cluster:
             name, evidence = name_of(best), f"The changes of the last {lag:.0f} s cannot be restored."
             advice = "The leader's log says why uploads fail. Until they work, save backups:"
             commands = [backup_command(self._shell, best.endpoint, self._facts.now, is_rescue=False)]
-            yield Trouble(level, "archive", name, "The archive lags behind", evidence, advice, commands)
+            yield Finding(level, "archive", name, "The archive lags behind", evidence, advice, commands)
 
     # --- clients ------------------------------------------------------------------------------------------
 
-    def _token(self) -> Iterator[Trouble]:
+    def _token(self) -> Iterator[Finding]:
         accepts = {name_at(self._facts, at): ok for at, ok in self._facts.accepts_token.items()}
         if refusing := [name for name in accepts if not accepts[name]]:
             summary = f"A token of the cluster is invalid at {', '.join(refusing)}"
             evidence = f"It is new, and valid at {', '.join(filter(accepts.get, accepts)) or 'no member'}."
             advice = "Give all members the same --auth-token and JWT key files, and check their clocks."
-            yield Trouble("action", "token", refusing[0], summary, evidence, advice)
+            yield Finding("action", "token", refusing[0], summary, evidence, advice)
 
-    def _access(self) -> Iterator[Trouble]:
+    def _access(self) -> Iterator[Finding]:
         members = self._facts.members
 
-        def warning(exposed: Sequence[MemberFacts], summary: str, evidence: str, advice: str) -> Trouble:
+        def warning(exposed: Sequence[MemberFacts], summary: str, evidence: str, advice: str) -> Finding:
             name = name_of(exposed[0]) if len(exposed) == 1 else ""
-            return Trouble("warning", "access", name, summary, evidence, advice)
+            return Finding("warning", "access", name, summary, evidence, advice)
 
         if exposed := [one for one in members if one.report.open_client_urls]:
             urls = ", ".join(dict.fromkeys(url for one in exposed for url in one.report.open_client_urls))
@@ -313,17 +312,17 @@ def _has_open_v2(one: MemberFacts) -> bool:
     return report.v2_ignores_auth and (report.is_auth_enabled or report.release != "0.4.0")
 
 
-def _lost_audit_lines(one: MemberFacts) -> Iterator[Trouble]:
+def _lost_audit_lines(one: MemberFacts) -> Iterator[Finding]:
     """Yield a finding for a loss that has ended. The member itself reports one that lasts."""
     name, lost, age = name_of(one), one.report.lost_audit_lines, one.report.audit_loss_age_seconds
     if lost and age < limits.LOST_AUDIT_SECONDS and not one.problem_of("audit-log"):
         evidence = f"Lines lost since its start: {lost:,}. The last loss was {age / 60:.0f} min ago."
         advice = "Writing works again. The member's log has the cause; give the file a disk of its own."
         summary = f"The audit log of {name} is incomplete"
-        yield Trouble("warning", "audit-log", name, summary, evidence, advice)
+        yield Finding("warning", "audit-log", name, summary, evidence, advice)
 
 
-def _certificates(certificates: Sequence[CertificateExpiry], member: str, now: float) -> Iterator[Trouble]:
+def _certificates(certificates: Sequence[CertificateExpiry], member: str, now: float) -> Iterator[Finding]:
     """Yield one finding for each certificate near its end, also if it has several uses."""
     uses: dict[CertificateExpiry, list[str]] = {}
     for one in certificates:
@@ -338,10 +337,11 @@ def _certificates(certificates: Sequence[CertificateExpiry], member: str, now: f
         named = " in ".join(filter(None, (one.subject, one.file))) or "It"
         evidence = f"{named} is valid until {one.end_text}."
         level: Level = "action" if one.is_urgent(now) else "warning"
-        yield Trouble(level, "certificate", member, summary, evidence, RENEW, cause="expired" * (days <= 0))
+        found = Finding(level, "certificate", member, summary, evidence, RENEW.text, remedies=(RENEW,))
+        yield found._replace(group="expired" * (days <= 0))
 
 
-def _unchecked(facts: Facts, membership: Membership, findings: Sequence[Trouble]) -> list[Unchecked]:
+def _unchecked(facts: Facts, membership: Membership, findings: Sequence[Finding]) -> list[Unchecked]:
     groups: dict[tuple[tuple[str, ...], str], list[str]] = {}
     if facts.is_behind_proxy:
         groups[("everything",), "a gRPC proxy hides them; add a member to the endpoints"] = ["the members"]
@@ -351,7 +351,7 @@ def _unchecked(facts: Facts, membership: Membership, findings: Sequence[Trouble]
         reasons = dict(one.unchecked)
         if one.status:
             reasons["requests"] = why_unchecked(one)
-            if one.seen and not any(found.check == "client-urls" for found in findings):
+            if one.seen and not any(found.kind == "client-urls" for found in findings):
                 reasons["client-urls"] = "they do not work from here, as through a tunnel"
             reasons.setdefault("hash", "" if one.member.is_learner else facts.probed.why_unhashed)
         elif not reasons and membership.state_of(one) == "unreachable":
@@ -366,11 +366,11 @@ def _unchecked(facts: Facts, membership: Membership, findings: Sequence[Trouble]
     return [Unchecked(checks, names, reason) for (checks, reason), names in groups.items()]
 
 
-def _printable_finding(found: Trouble) -> Trouble:
+def _printable_finding(found: Finding) -> Finding:
     return found._replace(
         member=printable(found.member),
         summary=printable(found.summary),
-        evidence=printable(found.evidence),
+        cause=printable(found.cause),
         advice=printable(found.advice),
         commands=[printable(command) for command in found.commands],
         symptoms=[_printable_finding(one._replace(advice="", commands=())) for one in found.symptoms],

@@ -7,9 +7,10 @@ since its start, so two readings of them show just what has failed during the ch
 from collections.abc import Iterator
 from typing import Final
 
+from kvorum.advice.findings import Finding, Level
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import MemberFacts
-from kvorum.diagnosis.doctor.findings import Level, Trouble, name_of
+from kvorum.diagnosis.doctor.findings import name_of
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import FailedWork, WorkCounts
 from kvorum.telemetry import work_kinds as kinds
@@ -36,7 +37,7 @@ _LIMIT_ADVICE: Final = {
 }
 
 
-def work_findings(one: MemberFacts, shell: Shell) -> Iterator[Trouble]:
+def work_findings(one: MemberFacts, shell: Shell) -> Iterator[Finding]:
     """Yield a finding for each kind of work of which the member has failed a notable share."""
     yield from _refusals(one)
     if not one.is_kvorum:
@@ -52,7 +53,7 @@ def work_findings(one: MemberFacts, shell: Shell) -> Iterator[Trouble]:
         evidence = " ".join(_evidence(work, counts, last, is_root=one.report.is_root))
         advice, words = _advice(work)
         command = shell.ctl(*words.split(), endpoint=one.endpoint)
-        yield Trouble(level, _CHECK, name_of(one), _summary(one, work), evidence, advice, [command])
+        yield Finding(level, _CHECK, name_of(one), _summary(one, work), evidence, advice, [command])
 
 
 def why_unchecked(one: MemberFacts) -> str:
@@ -71,7 +72,7 @@ def why_unchecked(one: MemberFacts) -> str:
     return ""
 
 
-def _refusals(one: MemberFacts) -> Iterator[Trouble]:
+def _refusals(one: MemberFacts) -> Iterator[Finding]:
     """Yield a finding for each reason for which the member keeps refusing connections or credentials."""
     for found in one.report.refusals:
         if (last := found.last_age_seconds) > _WARNING_SECONDS:
@@ -83,7 +84,7 @@ def _refusals(one: MemberFacts) -> Iterator[Trouble]:
         level: Level = "action" if found.is_urgent and last <= _ACTION_SECONDS else "warning"
         name, cause = name_of(one), "refused-peers" if found.port == "peer" else ""
         summary = f"{name} {found.summary}" + (f", from {found.client}" if cause and found.client else "")
-        yield Trouble(level, "refusals", name, summary, evidence, found.advice, cause=cause)
+        yield Finding(level, "refusals", name, summary, evidence, found.advice, group=cause)
 
 
 def _notable_counts(work: FailedWork) -> WorkCounts | None:
@@ -145,7 +146,7 @@ def _methods_by_kind() -> dict[str, list[str]]:
     }
 
 
-def _from_metrics(one: MemberFacts) -> Iterator[Trouble]:
+def _from_metrics(one: MemberFacts) -> Iterator[Finding]:
     """Yield what has failed between two readings, unless an alarm, an election or the role explains it."""
     if one.metrics is None or one.status is None or one.status.is_learner or one.status.errors:
         return
@@ -160,4 +161,4 @@ def _from_metrics(one: MemberFacts) -> Iterator[Trouble]:
             summary = f"{name_of(one)} has failed to serve {kind} of its clients"
             seconds, advice = limits.WATCH_DISK_SECONDS, "Check the member's log, disk, CPU and network."
             evidence = f"Within {seconds:g} s, {failed:,.0f} of {total:,.0f} were refused or timed out."
-            yield Trouble("action", _CHECK, name_of(one), summary, evidence, advice)
+            yield Finding("action", _CHECK, name_of(one), summary, evidence, advice)

@@ -10,7 +10,6 @@ from itertools import product
 from os import fspath
 from typing import Final, NamedTuple, final
 
-from kvorum.base.findings import FILES_ARE_DELETED
 from kvorum.base.limits import RECENT_ELECTION_SECONDS, SLOW_SYNC_SECONDS
 from kvorum.base.urls import is_loopback
 from kvorum.client import (
@@ -54,6 +53,7 @@ from kvorum.errors import ERR_INVALID_AUTH_TOKEN, ERR_USER_EMPTY
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_in, expiry_of
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.checkup_pb2 import CurrentProblem, RepairStatus, VitalsResponse
+from kvorum.telemetry.problem_kinds import FILES_ARE_DELETED
 
 _FSYNC: Final = "etcd_disk_wal_fsync_duration_seconds"
 _KEYS: Final = "etcd_debugging_mvcc_keys_total"

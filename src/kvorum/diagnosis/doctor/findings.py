@@ -1,40 +1,19 @@
-"""What all checks of the doctor share: the form of a finding, and the names of members in it."""
+"""What all checks of the doctor share: the common findings, and the names of members in them."""
 
 import re
 import time
-from collections.abc import Iterable, Sequence
-from typing import Any, Final, Literal, NamedTuple, final
+from collections.abc import Iterable
+from typing import Final
 
+from kvorum.advice.findings import Finding, Level
+from kvorum.advice.messages import obstacle_named, remedies_in
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.members import is_among
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import CurrentProblem
 
-type Level = Literal["action", "warning"]
 ONLY_ROOT: Final = "only root may see the cause, which is also in the member's log"
-
-
-@final
-class Trouble(NamedTuple):
-    """Something that is wrong. ``member`` is a name, or "" for the cluster and the caller."""
-
-    level: Level
-    check: str
-    member: str
-    summary: str
-    evidence: str
-    advice: str
-    commands: Sequence[str] = ()
-    symptoms: Sequence[Trouble] = ()
-    """The findings that this one explains, and the same finding on other members."""
-    cause: str = ""
-    """Its name in ``causes.py``, if that is not ``check``."""
-
-    def as_json(self) -> dict[str, Any]:
-        """Return the public fields."""
-        fields = {name: value for name, value in self._asdict().items() if name != "cause"}
-        return fields | {"symptoms": [symptom.as_json() for symptom in self.symptoms]}
 
 
 def name_of(one: MemberFacts) -> str:
@@ -81,16 +60,18 @@ def printable(text: str) -> str:
     return re.sub(r"[^ -~]", lambda char: char[0] if char[0].isprintable() else ascii(char[0])[1:-1], text)
 
 
-def observed_at(check: str, name: str, address: str, seen: AtAddress) -> Trouble:
+def observed_at(check: str, name: str, address: str, seen: AtAddress) -> Finding:
     """Return the finding that says what was observed at an address, which may belong to a member."""
     words = seen.sign.words.format(name or address)
     evidence = f"At {address}: {seen.detail.rstrip('.') or 'gRPC gets no response'}."
     check = "connections" if seen.sign is Sign.FULL else check
-    return Trouble("action", check, name, words[0].upper() + words[1:], evidence, seen.sign.advice)
+    summary = words[0].upper() + words[1:]
+    return Finding("action", check, name, summary, evidence, seen.sign.advice, remedies=seen.sign.remedies)
 
 
-def reported_by(name: str, problem: CurrentProblem, no_cause: str = ONLY_ROOT) -> Trouble:
+def reported_by(name: str, problem: CurrentProblem, no_cause: str = ONLY_ROOT) -> Finding:
     """Return the finding for a lasting failure that a member reports itself."""
     level: Level = "action" if problem.is_urgent else "warning"
     evidence = f"On {name}, for {problem.age_seconds:.0f} s: {(problem.cause or no_cause).rstrip('.')}."
-    return Trouble(level, problem.kind, name, f"{name}: {problem.summary}", evidence, problem.advice)
+    found = Finding(level, problem.kind, name, f"{name}: {problem.summary}", evidence, problem.advice)
+    return found._replace(obstacle=obstacle_named(problem.wait.obstacle), remedies=remedies_in(problem.wait))

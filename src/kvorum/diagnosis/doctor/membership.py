@@ -9,13 +9,12 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final, final
 
+from kvorum.advice.findings import Finding, Level
 from kvorum.base.limits import FEWEST_VOTERS_AFTER_REMOVAL
 from kvorum.base.procedures import choose_history, rejoin_member, remove_member, repair_files, replace_member
 from kvorum.diagnosis.doctor.as_client import hosts_of, is_local
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts
 from kvorum.diagnosis.doctor.findings import (
-    Level,
-    Trouble,
     backup_command,
     endpoints_of,
     keys_text,
@@ -105,8 +104,14 @@ class Membership:
 
     def _sighting(self, one: MemberFacts) -> Sighting | None:
         """Return the process that has a member's ID, or that waits to take its place."""
+        names = {other.member.name for other in self._facts.members}  # 'member add' announces no name
+        has_unnamed_process = not one.member.name and one.seen_as_peer and one.seen_as_peer.sign.shows_process
         for seen in self._facts.sightings:
-            is_heir = seen.status.name == one.member.name and seen.status.state in (BLANK, RETIRED)
+            is_new = has_unnamed_process and seen.status.name not in names
+            is_heir = (seen.status.name == one.member.name or is_new) and seen.status.state in (
+                BLANK,
+                RETIRED,
+            )
             is_it = seen.status.member_id == one.member.id and not concluded(seen.status, "duplicate-id")
             if not one.status and (is_it or (is_heir and not self._is_connected(one))):
                 return seen
@@ -120,7 +125,7 @@ class Membership:
             return one.member.is_learner and has_flags(status) and not status.stays_learner
         return one.member.is_learner and self._admits and bool(one.member.name) and not one.member.client_urls
 
-    def findings(self) -> Iterator[Trouble]:
+    def findings(self) -> Iterator[Finding]:
         """Yield the findings about each member, and the alarm CORRUPT."""
         yield from self._corruption()
         for one in self._facts.members:
@@ -136,7 +141,7 @@ class Membership:
                 yield from self._absence(one) if one.member.client_urls else [self._not_started(one)]
         yield from self._missing_vote()
 
-    def _missing_vote(self) -> Iterator[Trouble]:
+    def _missing_vote(self) -> Iterator[Finding]:
         """Yield a finding if one more voter would let the cluster survive one more failure."""
         count = len(self.voters)
         if count % 2 or not count or not self.has_quorum or self._is_corrupt:
@@ -151,16 +156,16 @@ class Membership:
             summary = f"{name} is a learner, so it has no vote"
             advice = "Promote it. The command waits until it has caught up:"
             commands = [self._promotion(f"{ready[0].member.id:x}", self._endpoints_without(ready[0]))]
-            yield Trouble(level, "voters", name, summary, evidence, advice, commands)
+            yield Finding(level, "voters", name, summary, evidence, advice, commands)
         elif count == 2 and not self._learners:
             advice = "Add a third member ('member add --learner'), start it, and promote it."
             if self._admits:
                 advice = "Start a third member with --auto-join, unless one is being repaired at this moment."
-            yield Trouble("warning", "voters", "", "One failure stops the cluster", evidence, advice)
+            yield Finding("warning", "voters", "", "One failure stops the cluster", evidence, advice)
 
     # --- one member ---------------------------------------------------------------------------------------
 
-    def _advertised(self, one: MemberFacts, seen: AtAddress | None) -> Iterator[Trouble]:
+    def _advertised(self, one: MemberFacts, seen: AtAddress | None) -> Iterator[Finding]:
         """Yield a finding for a running member whose advertised URLs fail, unless a tunnel explains that."""
         name, urls, peer_urls = name_of(one), ", ".join(one.member.client_urls), one.member.peer_urls
         level: Level = "action" if len(self._facts.members) > 1 else "warning"
@@ -174,13 +179,13 @@ class Membership:
         is_balanced = not (one.status or has_only_local or is_copied) and any(at.status for at in sharing)
         if urls and has_only_local and not is_local(*peer_urls, one.endpoint):
             summary = f"{name} advertises only {urls}, which other hosts cannot use"
-            yield Trouble(level, "client-urls", name, summary, f"Its peer URL is {peer_urls[0]}.", _ADVERTISE)
+            yield Finding(level, "client-urls", name, summary, f"Its peer URL is {peer_urls[0]}.", _ADVERTISE)
         elif seen and not is_balanced and is_host_reachable:
             if seen.sign not in _HOST_ANSWERS and is_local(*self._facts.given.verified):
                 level = "warning"  # the names of containers are often unknown where their ports are published
             summary = f"{name} runs, but its advertised URL fails: {seen.sign.words.format(urls)}"
             found = observed_at("client-urls", name, urls, seen)
-            yield found._replace(level=level, summary=summary, advice=_ADVERTISE)
+            yield found._replace(level=level, summary=summary, advice=_ADVERTISE, remedies=())
         elif seen and not one.status:
             summary = f"{name} cannot be reached from here"
             evidence = f"It runs, because its peers are connected to it. From here: {one.problem}"
@@ -189,9 +194,9 @@ class Membership:
                 " check that, add an address of it to --endpoints."
                 " If clients cannot reach it either, check its --advertise-client-urls and the firewall."
             )
-            yield Trouble("warning", "reach", name, summary, evidence, advice)
+            yield Finding("warning", "reach", name, summary, evidence, advice)
 
-    def _joining(self, one: MemberFacts) -> Iterator[Trouble]:
+    def _joining(self, one: MemberFacts) -> Iterator[Finding]:
         """Yield a finding for a learner that joins, unless it reports an obstacle itself."""
         name, seen = name_of(one), self._sighting(one)
         if any(problem.kind == "join" for problem in (seen.status if seen else one.report).problems):
@@ -202,7 +207,7 @@ class Membership:
             evidence += f" But it does not respond, at the peer URL {', '.join(one.member.peer_urls)}."
             advice = "Check that it runs. Until it is a voter or is removed, no other member can join."
             advice += f" If its host is gone, remove it. {remove_member(name)} Its ID is {one.member.id:x}."
-        yield Trouble("warning", "join", name, f"{name} is joining the cluster", evidence, advice)
+        yield Finding("warning", "join", name, f"{name} is joining the cluster", evidence, advice)
 
     def _removal_by_leader(self, one: MemberFacts) -> str:
         """Return what ``--auto-remove-after`` will do with an unreachable member."""
@@ -214,19 +219,19 @@ class Membership:
         after = duration_text(status.auto_remove_after_seconds)
         return f" The leader removes it once it has been unreachable for {after}. It can then join again."
 
-    def _absence(self, one: MemberFacts) -> Iterator[Trouble]:
+    def _absence(self, one: MemberFacts) -> Iterator[Finding]:
         """Say what was observed. Only a member of which there is no trace may be started or replaced."""
         seen, urls = one.seen or AtAddress(detail=one.problem), one.member.client_urls
         found = observed_at("member", name_of(one), urls[0], seen)._replace(level=_level_of(one))
         if seen.has_leader is False and self.has_quorum:
-            yield _without_leader(one, found.evidence)
+            yield _without_leader(one, found.cause)
         elif one.is_locked:
-            yield found._replace(evidence=f"From here: {one.problem}.", cause="locked-out")
+            yield found._replace(cause=f"From here: {one.problem}.", group="locked-out")
         elif self._is_connected(one) and not self._is_failing(one):
             yield from self._advertised(one, seen)
         elif self.is_running(one):
             advice = seen.sign.advice if seen.sign.shows_process else _RUNS
-            yield found._replace(advice=advice, cause="displaced" * (seen.sign is Sign.OTHER))
+            yield found._replace(advice=advice, group="displaced" * (seen.sign is Sign.OTHER))
         else:
             advice, commands = self._if_lost(one)
             yield found._replace(advice=f"{START} {advice}".rstrip(), commands=commands)
@@ -243,7 +248,7 @@ class Membership:
             steps += "" if self._admits else " If several are lost, remove all before you add the first."
         return f"Only if its data is lost, replace it. {steps}{self._removal_by_leader(one)}", commands
 
-    def _not_started(self, one: MemberFacts) -> Trouble:
+    def _not_started(self, one: MemberFacts) -> Finding:
         member, name = one.member, name_of(one)
         evidence = f"It is a member with the peer URL {', '.join(member.peer_urls)}, but has never joined."
         summary, commands = f"{name} has not started", []
@@ -259,11 +264,11 @@ class Membership:
         elif self.has_quorum:
             advice += f" If it was added by mistake or with a wrong URL, remove it. {remove_member(name)}"
             commands = [self._removal(one)]
-        return Trouble(_level_of(one), "member", name, summary, evidence, advice, commands)
+        return Finding(_level_of(one), "member", name, summary, evidence, advice, commands)
 
     # --- different data -----------------------------------------------------------------------------------
 
-    def _damage(self, one: MemberFacts) -> Iterator[Trouble]:
+    def _damage(self, one: MemberFacts) -> Iterator[Finding]:
         """Advise a replacement only if the voters that stay have a quorum without damage."""
         if not (problem := one.problem_of(DAMAGE)):
             return
@@ -283,7 +288,7 @@ class Membership:
             )
             yield found._replace(advice=advice, commands=[self._ctl("scrub", "--cluster")])
 
-    def _corruption(self) -> Iterator[Trouble]:
+    def _corruption(self) -> Iterator[Finding]:
         """Judge by the hashes, because the alarm may name a healthy member, or none.
 
         The alarm keeps wrong data from clients, so it stays until every member is compared or removed.
@@ -329,7 +334,7 @@ class Membership:
             saved = (one.endpoint for one in self.voters if one.status)
             commands = [backup_command(self._shell, endpoint, self._facts.now) for endpoint in saved]
             commands += [self._ctl("endpoint", word, endpoint=at) for word in ("status", "hashkv") if at]
-        yield Trouble("action", "alarm", name, summary, evidence, advice, commands)
+        yield Finding("action", "alarm", name, summary, evidence, advice, commands)
 
     def _different(self) -> list[MemberFacts] | None:
         """Return the members whose data differs from that of a quorum, or None if that is not known."""
@@ -360,7 +365,7 @@ class Membership:
     def _manual_replacement(self, one: MemberFacts) -> tuple[str, list[str]]:
         """Return advice and commands that restore the number of voters. A new learner risks no quorum.
 
-        By default, a cluster admits only one learner. So an existing one must get its vote first.
+        By default, a cluster admits only one learner. So an existing one gets its vote first, if it runs.
         """
         member, at, steps = one.member, self._endpoints_without(one), replace_member(name_of(one))
         remove, others = [self._removal(one)], [other for other in self.following if other is not one]
@@ -375,7 +380,9 @@ class Membership:
             steps += f" The commands promote {name_of(heir)} instead, and it returns as a learner."
             return steps, [*remove, self._promotion(f"{heir.member.id:x}", at), add]
         if self._learners:
-            return f"{steps} Before you add it, bring back or remove {names_of(self._learners)}.", remove
+            voter = self._ctl("member", "add", name, f"--peer-urls={urls}", endpoint=at)
+            steps += f" {names_of(self._learners)} is a learner already, so the commands add a voter."
+            return steps, [*remove, voter]
         line = shlex.join(["grep", "-F", "-e", urls.partition(",")[0] + ","])
         new_id = f'"$({self._ctl("member", "list", endpoint=at)} | {line} | cut -d, -f1)"'
         return steps, [*remove, add, self._promotion(new_id, at)]
@@ -394,10 +401,10 @@ class Membership:
         return endpoints_of([other for other in others if other.is_given] or others)
 
 
-def _without_leader(one: MemberFacts, evidence: str) -> Trouble:
+def _without_leader(one: MemberFacts, evidence: str) -> Finding:
     name, urls = name_of(one), ", ".join(one.member.peer_urls)
     advice = f"Check that its peers reach it at {urls}, and that it reaches them."
-    return Trouble(_level_of(one), "member", name, f"{name} is cut off", evidence, advice, cause="cut-off")
+    return Finding(_level_of(one), "member", name, f"{name} is cut off", evidence, advice, group="cut-off")
 
 
 def _contents(one: MemberFacts) -> str:

@@ -3,9 +3,10 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from kvorum.advice.findings import Finding
 from kvorum.base.fault_tolerance import BrokenLink
 from kvorum.diagnosis.doctor.facts import Facts
-from kvorum.diagnosis.doctor.findings import Trouble, name_of
+from kvorum.diagnosis.doctor.findings import name_of
 
 _KEEP_MEMBERS: Final = "The members reconnect by themselves, so do not restart or replace any of them."
 
@@ -25,7 +26,7 @@ def describe_links(links: Sequence[BrokenLink], names: Mapping[int, str]) -> str
     return " ".join(sorted(sentences))
 
 
-def link_findings(facts: Facts, links: Sequence[BrokenLink]) -> Iterator[Trouble]:
+def link_findings(facts: Facts, links: Sequence[BrokenLink]) -> Iterator[Finding]:
     """Yield one finding for all broken links, because they usually have one cause."""
     if not links:
         return
@@ -49,4 +50,4 @@ def link_findings(facts: Facts, links: Sequence[BrokenLink]) -> Iterator[Trouble
     elif "https:" in urls:
         advice += " A TLS handshake also fails with a wrong MTU or certificate; the logs have the error."
     evidence = describe_links(links, names)
-    yield Trouble("action", "link", name, summary, evidence, f"{advice} {_KEEP_MEMBERS}")
+    yield Finding("action", "link", name, summary, evidence, f"{advice} {_KEEP_MEMBERS}")

@@ -7,16 +7,14 @@ from contextlib import suppress
 from enum import Enum
 from typing import Final, NamedTuple, final
 
+from kvorum.advice.remedies import Remedy, RemedyKind
 from kvorum.client import Tls
 from kvorum.client.address import Address
 from kvorum.diagnosis import limits, member_http
 from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.metric_lines import MetricLines
 
-RENEW: Final = (
-    "Find what has expired or will expire with `kvorumutl cert list DIR`, sign it again with `kvorumutl cert"
-    " renew`, and replace the files. Members of Kvorum load them without a restart."
-)
+RENEW: Final = Remedy(RemedyKind.RENEW)
 START: Final = (
     "Check on the host whether it runs. If not, start it; otherwise check the address and network. If it"
     " exits, its log (`journalctl -u kvorum`) says why, and `kvorumutl verify DATA_DIR` checks its files."
@@ -46,8 +44,10 @@ class Sign(Enum):
         " the hard limit of open files (LimitNOFILE, ulimit -Hn) and restart the member.",
     )
 
-    def __init__(self, words: str, advice: str) -> None:
-        self.words, self.advice = words, advice
+    def __init__(self, words: str, advice: str | Remedy) -> None:
+        self.words = words
+        self.advice = advice if isinstance(advice, str) else advice.text
+        self.remedies = () if isinstance(advice, str) else (advice,)
         self.shows_process = advice != START
 
 

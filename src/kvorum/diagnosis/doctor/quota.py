@@ -3,11 +3,12 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from kvorum.advice.findings import Finding, Level
 from kvorum.base.golang import human_bytes
 from kvorum.base.procedures import compact_history
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import MemberFacts
-from kvorum.diagnosis.doctor.findings import Level, Trouble, endpoints_of, name_of
+from kvorum.diagnosis.doctor.findings import endpoints_of, name_of
 from kvorum.diagnosis.doctor.key_space import KeySpace
 from kvorum.diagnosis.leases import MIN_TTL_MINUTES
 from kvorum.diagnosis.members import alarms_of, is_corrupt
@@ -41,7 +42,7 @@ def large_other_data(one: MemberFacts) -> list[OtherData]:
 
 def quota_findings(
     members: Sequence[MemberFacts], shell: Shell, keys: KeySpace | None = None
-) -> Iterator[Trouble]:
+) -> Iterator[Finding]:
     """Yield at most one finding, because all members have the same data and the same commands free it."""
     statuses = [one.status for one in members if one.status]
     alarmed = [member_id for member_id, kind in alarms_of(statuses) if kind == "NOSPACE"]
@@ -77,13 +78,13 @@ def quota_findings(
         if not is_corrupt(statuses):  # the command disarms all alarms
             commands.append(shell.ctl("alarm", "disarm"))
         summary = f"The quota was exceeded on {', '.join(names)}, so the cluster refuses puts"
-        yield Trouble(
-            "action", "quota", names[0], summary, " ".join(evidence), advice, commands, cause="NOSPACE"
+        yield Finding(
+            "action", "quota", names[0], summary, " ".join(evidence), advice, commands, group="NOSPACE"
         )
     else:
         level: Level = "action" if share >= limits.QUOTA_ACTION_SHARE else "warning"
         summary = f"The quota of {name_of(full)} is nearly full"
-        yield Trouble(level, "quota", name_of(full), summary, " ".join(evidence), advice, commands)
+        yield Finding(level, "quota", name_of(full), summary, " ".join(evidence), advice, commands)
 
 
 def _compaction(
@@ -126,7 +127,7 @@ def _bytes_in_use(member: MemberFacts) -> int:
     return member.status.size_in_use_bytes or member.report.quota_used_bytes
 
 
-def lease_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Trouble]:
+def lease_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Finding]:
     """Yield a finding if many leases have no keys, long before they fill the quota."""
     most = max(members, key=lambda one: one.report.keyless_leases)
     if most.report.keyless_leases >= limits.LEAKED_LEASES:
@@ -135,7 +136,7 @@ def lease_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Tro
         count = f"{'' if most.is_kvorum else 'At least '}{most.report.keyless_leases:,}"
         evidence = f"{count} leases have no keys. Each takes memory and space until it expires."
         advice = f"Find the client that calls LeaseGrant, and let it reuse or revoke its leases.{about}"
-        yield Trouble(
+        yield Finding(
             "warning", "leases", "", "A client seems to leak leases", evidence, advice, [*find, *prune]
         )
 
@@ -156,7 +157,7 @@ def _pruning(members: Sequence[MemberFacts], shell: Shell) -> tuple[str, list[st
     return f" {_ABOUT_PRUNE} {risk}", [shell.ctl("lease", "prune", "--include-recent")]
 
 
-def history_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Trouble]:
+def history_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Finding]:
     """Yield a finding if the history is long, and nothing seems to compact it."""
     revision = max((one.status.revision for one in members if one.status), default=0)
     known = [one for one in members if one.status and "history" not in one.unchecked]
@@ -172,7 +173,7 @@ def history_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[T
     summary, evidence = "Nothing compacts the history", f"The history has {kept:,} revisions. {last}"
     advice = f"Use --auto-compaction-retention=1h, or compact once. {compact_history(revision)}"
     commands = [shell.ctl("compaction", str(revision))]
-    yield Trouble("warning", "history", "", summary, evidence, advice, commands, cause="long-history")
+    yield Finding("warning", "history", "", summary, evidence, advice, commands, group="long-history")
 
 
 def _quota_share(one: MemberFacts) -> float:

@@ -3,16 +3,22 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from kvorum.advice.findings import Finding, Level
+from kvorum.advice.messages import obstacle_named
 from kvorum.base.duration import MILLISECOND, Duration
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import MAX_RECENT_REPAIRS
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import Facts
-from kvorum.diagnosis.doctor.findings import ONLY_ROOT, Level, Trouble, reported_by
+from kvorum.diagnosis.doctor.findings import ONLY_ROOT, reported_by
 from kvorum.diagnosis.doctor.repair_status import BLANK, RETIRED, Sighting
 from kvorum.proto.checkup_pb2 import Conclusion, RepairStatus, WaitingMember
 from kvorum.telemetry.problem_kinds import EXPIRY_KINDS
 
+NO_REBUILDING: Final = (
+    "Do not rebuild the cluster from it, even if its log suggests that, because it cannot tell lost members"
+    " from unreachable ones."
+)
 _ADDRESSES: Final = ("address", "swap", "listener")
 _NO_CAUSE: Final = "it responds only to health probes now, so only its log has the cause"
 
@@ -27,7 +33,7 @@ def concluded(status: RepairStatus | None, *kinds: str) -> list[Conclusion]:
     return [one for one in status.conclusions if one.kind in kinds] if status else []
 
 
-def repair_findings(facts: Facts) -> Iterator[Trouble]:
+def repair_findings(facts: Facts) -> Iterator[Finding]:
     """Yield what the members conclude, and the findings about waits, past repairs, and the flags."""
     statuses = facts.statuses
     yield from _conclusions(facts)
@@ -42,21 +48,21 @@ def repair_findings(facts: Facts) -> Iterator[Trouble]:
     if len(replaced) > len(voters) // 2:
         summary, names = "A majority of the voters was replaced within a day", ", ".join(sorted(replaced))
         advice = "Save a backup, and check --data-dir, the volumes and the disks before you restart a member."
-        yield Trouble("action", "replaced", "", summary, f"These have new IDs: {names}.", advice)
+        yield Finding("action", "replaced", "", summary, f"These have new IDs: {names}.", advice)
     for status in statuses:
         yield from _past_repairs(status)
         if status.force_new_cluster and status.leader_id:
             name, evidence = status.name, "The flag is meant for one start."
             advice = "Remove it from the member's settings. The member need not be restarted for that."
-            yield Trouble("warning", "flags", name, f"{name} has --force-new-cluster", evidence, advice)
+            yield Finding("warning", "flags", name, f"{name} has --force-new-cluster", evidence, advice)
     # During an upgrade, the same flags may imply other settings. That has a finding of its own.
     if len({one.release.version for one in facts.members} - {""}) <= 1:
         yield from _different_flags(statuses)
 
 
-def _conclusions(facts: Facts) -> Iterable[Trouble]:
+def _conclusions(facts: Facts) -> Iterable[Finding]:
     """Return each conclusion once, with any cause. An address counts only if it fails a peer."""
-    found: dict[str, Trouble] = {}
+    found: dict[str, Finding] = {}
     for status in facts.statuses:
         is_reached = status.leader_id and all(link.target != status.member_id for link in facts.reach.broken)
         kinds = ("duplicate-id", "join", "repair", *([] if is_reached else _ADDRESSES))
@@ -64,36 +70,38 @@ def _conclusions(facts: Facts) -> Iterable[Trouble]:
         for one in (one for one in concluded(status, *kinds) if one.cause or one.headline not in found):
             check = "address" if one.kind in _ADDRESSES else one.kind
             evidence = f"On {status.name}: {one.cause or hidden}."
-            found[one.headline] = Trouble("action", check, one.member, one.headline, evidence, one.advice)
+            found[one.headline] = Finding("action", check, one.member, one.headline, evidence, one.advice)
     return found.values()
 
 
-def _unseen(wait: WaitingMember) -> Trouble:
+def _unseen(wait: WaitingMember) -> Finding:
     """Return the finding for a process that only the members have heard from, such as a new one."""
     name = wait.name
     level: Level = "warning" if wait.age_seconds < limits.USUAL_JOIN_SECONDS else "action"
     evidence = f"It has told the members so for {wait.age_seconds:.0f} s: {wait.cause.rstrip('.')}."
     advice = "It retries by itself. Remove the obstacle, or stop that process if it should not join."
-    return Trouble(level, "join", name, f"A member named {name} waits to join the cluster", evidence, advice)
+    advice += f" {wait.advice}" * bool(wait.advice) if wait.obstacle else f" {NO_REBUILDING}"
+    summary, obstacle = f"A member named {name} waits to join the cluster", obstacle_named(wait.obstacle)
+    return Finding(level, "join", name, summary, evidence, advice, obstacle=obstacle)
 
 
-def _waiting(sighting: Sighting, told_cause: str) -> Iterator[Trouble]:
+def _waiting(sighting: Sighting, told_cause: str) -> Iterator[Finding]:
     """Yield what a member says that serves no clients, or that cannot check the caller's login."""
     status, name = sighting.status, sighting.status.name
     for problem in status.problems:
-        cause = "" if problem.kind in EXPIRY_KINDS else told_cause.removesuffix(f". {problem.advice}")
+        cause = "" if problem.kind in EXPIRY_KINDS else told_cause
         found = reported_by(name, problem, cause or _NO_CAUSE)
         if problem.kind == "join" and problem.age_seconds >= limits.USUAL_JOIN_SECONDS:
             found = found._replace(level="action")
         is_explained = problem.kind == "duplicate-id" and concluded(status, "duplicate-id", *_ADDRESSES)
-        yield found._replace(cause="waiting") if is_explained else found
+        yield found._replace(group="waiting") if is_explained else found
     if status.state in (BLANK, RETIRED) and all(one.kind in EXPIRY_KINDS for one in status.problems):
         evidence = f"It responds at {sighting.endpoint}, and does not vote yet."
         advice = "It does that by itself, and reports any obstacle. Run doctor again in a minute."
-        yield Trouble("warning", "join", name, f"{name} is joining the cluster", evidence, advice)
+        yield Finding("warning", "join", name, f"{name} is joining the cluster", evidence, advice)
 
 
-def _past_repairs(status: RepairStatus) -> Iterator[Trouble]:
+def _past_repairs(status: RepairStatus) -> Iterator[Finding]:
     """Yield findings, because a successful repair would otherwise hide a failing disk or a missing mount."""
     name, count = status.name, status.recent_repairs
     copies = (
@@ -115,9 +123,9 @@ def _past_repairs(status: RepairStatus) -> Iterator[Trouble]:
         )
         if status.set_aside_copies:
             evidence, advice = f"{evidence} {copies}", f"{advice} {deletion}"
-        yield Trouble("warning", "repaired", name, f"{name} was damaged, and was repaired", evidence, advice)
+        yield Finding("warning", "repaired", name, f"{name} was damaged, and was repaired", evidence, advice)
     elif status.set_aside_copies:
-        yield Trouble("warning", "set-aside", name, f"{name} keeps its former files", copies, deletion)
+        yield Finding("warning", "set-aside", name, f"{name} keeps its former files", copies, deletion)
     if former_id := status.former_id:  # the member may now run on the disk below its mount point
         minutes = status.empty_join_age_seconds / 60
         summary = f"{name} started without its files, and was repaired"
@@ -127,10 +135,10 @@ def _past_repairs(status: RepairStatus) -> Iterator[Trouble]:
             " volume has older files than the member: stop the member, mount the volume, and start it again,"
             " one member at a time and only while the others have a quorum."
         )
-        yield Trouble("warning", "repaired", name, summary, evidence, advice)
+        yield Finding("warning", "repaired", name, summary, evidence, advice)
 
 
-def _different_flags(statuses: Sequence[RepairStatus]) -> Iterator[Trouble]:
+def _different_flags(statuses: Sequence[RepairStatus]) -> Iterator[Finding]:
     groups: dict[str, list[str]] = {}
     for one in statuses:
         flags = ["--auto-join"] * one.auto_join + ["--auto-repair"] * one.auto_repair
@@ -144,4 +152,4 @@ def _different_flags(statuses: Sequence[RepairStatus]) -> Iterator[Trouble]:
             "its own flags, and only the leader's --auto-remove-after takes effect."
         )
         summary = "The members have different flags for self-repair"
-        yield Trouble("warning", "flags", "", summary, evidence, advice)
+        yield Finding("warning", "flags", "", summary, evidence, advice)

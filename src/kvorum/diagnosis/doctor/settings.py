@@ -3,8 +3,9 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from kvorum.advice.findings import Finding
 from kvorum.diagnosis.doctor.facts import MemberFacts
-from kvorum.diagnosis.doctor.findings import Trouble, name_of, names_of
+from kvorum.diagnosis.doctor.findings import name_of, names_of
 
 _REFUSED: Final = "A request that one member accepts may be refused by another."
 _EFFECTS: Final = {
@@ -19,7 +20,7 @@ _HEARTBEATS_PER_TIMEOUT: Final = 5
 """The ratio that each member requires of its own flags."""
 
 
-def settings_findings(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
+def settings_findings(members: Sequence[MemberFacts]) -> Iterator[Finding]:
     """Yield a finding for each setting that differs."""
     yield from (*_releases(members), *_token(members))
     for flag, effect in _EFFECTS.items():
@@ -44,7 +45,7 @@ def _value(member: MemberFacts, flag: str) -> str:
     return str(getattr(report, name)) if report.election_timeout_ms else ""  # etcd sends none
 
 
-def _token(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
+def _token(members: Sequence[MemberFacts]) -> Iterator[Finding]:
     """Rely on the members' own comparison, because even a hash would reveal a token that is a word."""
     pairs = {(one.member.id, peer) for one in members for peer in one.report.peers_with_other_token}
     pairs |= {(second, first) for first, second in pairs}
@@ -59,7 +60,7 @@ def _token(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
         yield _difference("initial-cluster-token", evidence, effect)
 
 
-def _timing(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
+def _timing(members: Sequence[MemberFacts]) -> Iterator[Finding]:
     """Accept different values as long as any leader's heartbeats are frequent enough for any follower."""
     if not members:
         return
@@ -74,7 +75,7 @@ def _timing(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
         yield _difference("election-timeout", evidence, "A follower may otherwise give up a healthy leader.")
 
 
-def _releases(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
+def _releases(members: Sequence[MemberFacts]) -> Iterator[Finding]:
     """Yield a finding if the members are known to run different releases. etcd is not compared."""
     releases = sorted({one.release for one in members if one.release.version})
     versions = {release.version for release in releases}
@@ -91,10 +92,10 @@ def _releases(members: Sequence[MemberFacts]) -> Iterator[Trouble]:
             " one at a time, and wait until each is healthy again, because the others must keep a quorum."
             " A member keeps its release until it restarts."
         )
-        yield Trouble("warning", "upgrade", "", summary, evidence, advice)
+        yield Finding("warning", "upgrade", "", summary, evidence, advice)
 
 
-def _difference(flag: str, evidence: str, effect: str) -> Trouble:
+def _difference(flag: str, evidence: str, effect: str) -> Finding:
     summary = f"The members have different values of --{flag}"
     advice = f"Give all members the same --{flag}, with a rolling restart. {effect}"
-    return Trouble("warning", "settings", "", summary, evidence, advice)
+    return Finding("warning", "settings", "", summary, evidence, advice)

@@ -6,10 +6,11 @@ A symptom is a finding whether or not its cause is known. ``client_work.py`` has
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from kvorum.advice.findings import Finding
 from kvorum.base.procedures import choose_history
 from kvorum.diagnosis.doctor.balancers import BEHIND_BALANCER, SOME_CONNECTIONS
 from kvorum.diagnosis.doctor.facts import Facts
-from kvorum.diagnosis.doctor.findings import Trouble, backup_command, keys_text, name_at, name_of, observed_at
+from kvorum.diagnosis.doctor.findings import backup_command, keys_text, name_at, name_of, observed_at
 from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, EndpointProbe
 from kvorum.diagnosis.doctor.repair_status import BLANK, RETIRED
 from kvorum.diagnosis.members import ALARM, is_among, is_denied
@@ -26,7 +27,7 @@ _CHOOSE: Final = (
 )
 
 
-def conflict_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
+def conflict_findings(facts: Facts, shell: Shell) -> Iterator[Finding]:
     """Yield a finding if the endpoints are not one cluster. It shows all sides, and chooses none."""
     probes, conflict = facts.probed.probes, facts.probed.conflict
     if facts.given.foreign:
@@ -52,7 +53,7 @@ def conflict_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
             " address of each server behind the load balancer or host name, so that it can show each side."
         )
     cause = "split" if facts.probed.has_hidden_split else check
-    yield Trouble("action", check, "", summary, evidence, advice, backups, cause=cause)
+    yield Finding("action", check, "", summary, evidence, advice, backups, group=cause)
 
 
 def _side(probe: EndpointProbe) -> str:
@@ -69,7 +70,7 @@ def _side(probe: EndpointProbe) -> str:
     return f"At {probe.endpoint}: {', '.join(parts)}."
 
 
-def read_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
+def read_findings(facts: Facts, shell: Shell) -> Iterator[Finding]:
     """Yield a finding for each endpoint that serves no read, and for each check that has failed."""
     for probe in (probe for probe in facts.probed.probes if probe.problem):
         at, problem = probe.endpoint, probe.problem.rstrip(".")
@@ -80,7 +81,7 @@ def read_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
         elif problem.startswith(SOME_CONNECTIONS):
             advice, commands = "Check the load balancer's health checks. It must use only ready voters.", []
         summary, evidence = f"Reads fail at {name or at}: {problem}", f"Two attempts were made at {at}."
-        yield Trouble("action", "read", name, summary, evidence, advice, commands)
+        yield Finding("action", "read", name, summary, evidence, advice, commands)
     known = [url for one in facts.members if not one.status for url in one.member.client_urls]
     known += [
         *facts.only_http,
@@ -95,14 +96,14 @@ def read_findings(facts: Facts, shell: Shell) -> Iterator[Trouble]:
         summary = f"{name_of(one)} fails doctor's checks: {next(iter(one.failed.values()))}"
         evidence = f"Nothing is known about: {', '.join(one.failed)}."
         commands = [shell.ctl("endpoint", "status", endpoint=one.endpoint)]
-        yield Trouble("action", "check", name_of(one), summary, evidence, _LOOK, commands)
+        yield Finding("action", "check", name_of(one), summary, evidence, _LOOK, commands)
     if not facts.members:
         yield from _alarms_behind_proxy(facts.probed.probes)
 
 
-def _alarms_behind_proxy(probes: Sequence[EndpointProbe]) -> Iterator[Trouble]:
+def _alarms_behind_proxy(probes: Sequence[EndpointProbe]) -> Iterator[Finding]:
     errors = (error for probe in probes if probe.status for error in probe.status.errors)
     for alarm in sorted({found[2] for found in map(ALARM.match, errors) if found}):
         check, evidence = "quota" if alarm == "NOSPACE" else "alarm", "The cluster refuses writes."
         advice = "Run doctor with the endpoints of the members, which it needs to find the remedy."
-        yield Trouble("action", check, "", f"The alarm {alarm} is raised behind the proxy", evidence, advice)
+        yield Finding("action", check, "", f"The alarm {alarm} is raised behind the proxy", evidence, advice)

@@ -6,7 +6,6 @@ from functools import partial
 from typing import Final, final
 
 from kvorum.base.presence import exists
-from kvorum.base.procedures import restore_backup
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config
 from kvorum.features.archive.archiver import ArchiveOptions, Archiver
@@ -93,11 +92,7 @@ class Archive:
             return f"the archive may have the cluster's data, but is not mounted or not accessible: {error}"
         if not timelines:
             return ""
-        return (
-            f"no member has data, but the archive {store.url} has the timeline {max(timelines)}: check"
-            " --data-dir and the mounts. To start an empty cluster, give it another --archive-url. If the"
-            f" data is lost, restore it from the archive. {restore_backup()}"
-        )
+        return f"no member has data, but the archive {store.url} has the timeline {max(timelines)}"
 
     def install(self, host: Host) -> None:
         """Add the archiver. At a stop, it uploads the last changes while the member still has its peers."""

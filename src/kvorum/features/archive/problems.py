@@ -147,4 +147,4 @@ class FailureReports:
 
     def _report_loss(self, kind: str, cause: object, now: float, line: str = "", **fields: str) -> None:
         self._ends[kind] = now + _LOSS_SECONDS
-        self._problems.report(kind, cause, None, line=line, **fields)
+        self._problems.report(kind, cause, None, wait=None, line=line, **fields)

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Final, Protocol, final
 
 from kvorum import __version__
+from kvorum.advice.messages import encodable, problem_messages
 from kvorum.api.gate import OWN_SERVICES
-from kvorum.api.problem_messages import encodable, problem_messages
 from kvorum.api.v3.service import Methods
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.base.urls import Url, is_loopback
@@ -93,7 +93,9 @@ class CheckupService:
             if not users.enabled and self._gate.v2_refusal is None:
                 response.open_client_urls.extend(_open(config.client_ports, config.client_tls))
         now = self._node.timers.time()
-        response.problems.extend(problem_messages(self._node.problems, now, is_root=response.is_root))
+        response.problems.extend(
+            problem_messages(self._node.problems.current(), now, is_root=response.is_root)
+        )
         response.repair.CopyFrom(await self._sources.integrity.status(is_root=response.is_root))
         self._add_other_data(response)
         self._add_settings(response)

@@ -3,8 +3,8 @@
 from functools import partial
 from typing import Final
 
+from kvorum.advice.messages import encodable
 from kvorum.api.gate import SCRUB
-from kvorum.api.problem_messages import encodable
 from kvorum.api.v3.shared import V3Api
 from kvorum.features.host import Host
 from kvorum.features.scrub.scrubber import Scrubber

@@ -11,7 +11,6 @@ import signal
 from contextlib import suppress
 from typing import Final, final
 
-from kvorum.base.findings import DELETED
 from kvorum.base.golang import human_bytes
 from kvorum.config.settings import Config
 from kvorum.features.scrub.file_process import HOLDS_DATABASE, Findings
@@ -94,7 +93,7 @@ class FileCheck:
                 await pause(self._node.timers, _RENAME_SECONDS)
                 if not _is_missing(path):
                     continue
-                fault = f"the database {path} {DELETED}"
+                fault = f"the database {path} was deleted while the member runs"
                 if len(self._node.cluster.voters()) == 1 and not self._node.cluster.is_learner:
                     fault += ": run kvorumctl snapshot save --allow-stale BEFORE you stop the member"
                 found.faults.append(fault)

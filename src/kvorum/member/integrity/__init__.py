@@ -15,7 +15,7 @@ Begin with ``planner.py``.
 | ``status.py`` | the messages: what a member says about itself, and the request to join |
 | ``comparison.py`` | what the statuses of two members prove about each other |
 | ``evidence.py`` | what all statuses prove: which histories exist, and which of them has a quorum |
-| ``advice.py`` | what an operator can do about a member that waits |
+| ``advice.py`` | why a member waits, for which ``kvorum.advice`` has the remedies |
 | ``conclusions.py`` | why a member does not serve, in the form that ``doctor`` repeats |
 | ``states.py`` | the states, the observation and the actions |
 | ``planner.py`` | the function from a state and an observation to actions, and the rules that it asserts |

@@ -32,7 +32,7 @@ from kvorum.storage.own_directory import OwnDirectory
 from kvorum.storage.wal.errors import WalFailedError
 from kvorum.storage.wal.wal import Batch
 from kvorum.storage.wal.writer import WalWriter
-from kvorum.telemetry.problem_kinds import KINDS, SAVE_OPEN_FILES
+from kvorum.telemetry.problem_kinds import deleted_files
 
 _CONFIRM_SECONDS: Final = 0.2
 """A file counts as deleted if it is still missing after this time. A purge, a defragmentation and a snapshot
@@ -124,9 +124,7 @@ class DeletedFiles:
         endpoint = f"--endpoints={self._config.advertise_client_urls[0]}"
         file = f"rescued-{node.position.member_id:x}.db"
         command = shlex.join(["kvorumctl", endpoint, "snapshot", "save", "--allow-stale", file])
-        kind = KINDS["deleted-files"]
-        kind = kind._replace(advice=kind.advice.replace(SAVE_OPEN_FILES, command))
-        node.problems.report("deleted-files", cause, kind, command=command)
+        node.problems.report("deleted-files", cause, deleted_files(command), command=command)
         node.damage.set_deletion(cause)
         return cause
 

@@ -12,15 +12,20 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from math import inf
 from typing import Final, NamedTuple, final
+from urllib.parse import unquote
 
+from kvorum.advice.messages import obstacle_named
+from kvorum.advice.obstacles import Obstacle
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import PeerResponse
 from kvorum.cluster.peer.headers import sender_urls
+from kvorum.member.integrity.advice import ObstacleError
 from kvorum.member.integrity.comparison import caller_counts, entry_for, unconfirmed_peers
 from kvorum.member.integrity.status import (
     BLANK,
     FOREIGN,
     JOIN_PATH,
+    OBSTACLE_HEADER,
     STATUS_PATH,
     Admitted,
     FileState,
@@ -49,7 +54,7 @@ _MAX_TEXT: Final = 500
 """The longest part of a refusal that is shown, because any server may have sent it."""
 
 
-class NotAdmittedError(Exception):
+class NotAdmittedError(ObstacleError):
     """The request to join has not succeeded yet. The text says what it waits for."""
 
 
@@ -68,8 +73,7 @@ type IsEnough = Callable[[Responses], bool]
 class WaitingPeer(NamedTuple):
     """Another process that has said what it waits for. The times are those of the event loop."""
 
-    name: str
-    cause: str
+    status: PeerStatus
     since: float
     heard_at: float
 
@@ -226,7 +230,7 @@ class StatusExchange:
         known, now = self.waiting.pop(peer.joins_as, None), asyncio.get_running_loop().time()
         if peer.waits_for:
             since = known.since if known else now
-            self.waiting[peer.joins_as] = WaitingPeer(peer.name, peer.waits_for, since, now)
+            self.waiting[peer.joins_as] = WaitingPeer(peer, since, now)
             if len(self.waiting) > _MAX_CALLERS:
                 del self.waiting[next(iter(self.waiting))]
         self.heard(own, peer)
@@ -436,9 +440,9 @@ class StatusExchange:
                     return Admitted.decode(answer.body)
         except (OSError, ValueError) as error:
             raise NotAdmittedError(f"{asked.name} does not respond: {str(error) or 'timeout'}") from None
-        raise NotAdmittedError(
-            f"{asked.name} says: {answer.body[:_MAX_TEXT].decode('utf-8', 'replace').strip()}"
-        )
+        cause = f"{asked.name} says: {answer.body[:_MAX_TEXT].decode('utf-8', 'replace').strip()}"
+        obstacle, _, named = answer.header(OBSTACLE_HEADER)[:_MAX_TEXT].partition(" ")
+        raise NotAdmittedError(cause, obstacle_named(obstacle) or Obstacle.PASSING, unquote(named))
 
     async def _post_while_alive(self, asked: PeerStatus, body: bytes, seconds: float) -> PeerResponse:
         """Send a request to join, but wait only while the same process still answers other requests.

@@ -20,9 +20,10 @@ hosts are reused, and ``member add`` gives an old address a new ID.
 
 from collections.abc import Iterable, Sequence
 
+from kvorum.advice.findings import Finding
+from kvorum.advice.obstacles import Obstacle
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity import advice
-from kvorum.member.integrity.advice import Explanation
 from kvorum.member.integrity.comparison import differ
 from kvorum.member.integrity.evidence import Evidence, best_informed
 from kvorum.member.integrity.history import FIRST_TERM
@@ -52,17 +53,15 @@ def decide(seen: Observation, evidence: Evidence) -> Decision:
         return _found(seen, responses, cluster)
     if not cluster:
         return _wait(advice.not_listed(seen.own, [peer for peer in responses if peer.members], seen.silent))
-    if several := advice.several_histories(Evidence(seen.own, cluster)):
-        if any(peer in seen.earlier for peer in cluster):  # only a restart forgets a member that is gone
-            restart = advice.remedy(advice.RemedyKind.RESTART, seen.own.name)
-            several = several._replace(remedies=(*several.remedies, restart))
+    remembers_absent = any(peer in seen.earlier for peer in cluster)
+    if several := advice.several_histories(Evidence(seen.own, cluster), remembers_absent=remembers_absent):
         return _wait(several)
     if announced := _unused_id(seen, cluster):
         return _take(seen, evidence, announced, responses)
     return _refuse(seen, evidence, cluster)
 
 
-def _wait(why: Explanation) -> Decision:
+def _wait(why: Finding) -> Decision:
     return become(DataState.EMPTY, Wait(why))
 
 
@@ -118,7 +117,7 @@ def _are_enough(seen: Observation, *, responded: int, listed: int) -> bool:
 
 def _found(seen: Observation, responses: Sequence[PeerStatus], pristine: Sequence[PeerStatus]) -> Decision:
     if seen.own.files is not FileState.BLANK:
-        return _wait(advice.SET_ASIDE_ONLY)
+        return _wait(advice.set_aside_only(seen.own))
     places = seen.listed_urls
     obstacles = {urls: _obstacle(seen, urls, _at(urls, responses, places)) for urls in places}
     missing = [obstacle for obstacle in obstacles.values() if obstacle]
@@ -165,7 +164,8 @@ def archive_first(seen: Observation) -> Decision | None:
     if seen.archive_obstacle is None:
         return become(DataState.EMPTY, ReadArchive())
     if seen.archive_obstacle:
-        return become(DataState.EMPTY, Wait(Explanation(seen.archive_obstacle)), ReadArchive())
+        why = advice.waits(seen.own, Obstacle.ARCHIVE, seen.archive_obstacle)
+        return become(DataState.EMPTY, Wait(why), ReadArchive())
     return None
 
 
@@ -209,14 +209,10 @@ def _take(
     completes_quorum = not announced.member.is_learner and with_data + 1 >= majority(len(voters) + 1)
     if completes_quorum and seen.is_confirmed_new:
         return become(DataState.EMPTY, announced)
+    may_be_new = completes_quorum and not (source.is_restored and announced.member.name)  # or to be restored
     if missing:
-        why = advice.witnesses_missing(own_id, missing)
-    else:
-        why = advice.witness_emptied(own_id, emptied[0], evidence, seen.silent)
-    if completes_quorum and not (source.is_restored and announced.member.name):  # it is to be restored, too
-        confirm = advice.remedy(advice.RemedyKind.CONFIRM_NEW, seen.own.name)
-        why = why._replace(remedies=(*why.remedies[:1], confirm, *why.remedies[1:]))
-    return _wait(why)
+        return _wait(advice.witnesses_missing(own_id, missing, evidence, seen.silent, may_be_new=may_be_new))
+    return _wait(advice.witness_emptied(own_id, emptied[0], evidence, seen.silent, may_be_new=may_be_new))
 
 
 def _refuse(seen: Observation, evidence: Evidence, cluster: Sequence[PeerStatus]) -> Decision:

@@ -12,9 +12,12 @@
 
 from typing import Final
 
+from kvorum.advice.findings import Finding
+from kvorum.advice.obstacles import Obstacle
+from kvorum.advice.remedies import RemedyKind
 from kvorum.cluster.request_ids import is_self_chosen
 from kvorum.member.integrity import advice, founding
-from kvorum.member.integrity.advice import NO_FLAGS, Explanation, explain, silence
+from kvorum.member.integrity.advice import explain, silence
 from kvorum.member.integrity.evidence import Evidence, Quorum, only
 from kvorum.member.integrity.states import (
     DataState,
@@ -52,9 +55,9 @@ def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
         return become(DataState.EMPTY, Wait(explain(evidence, seen.silent)))
     head = quorum.head
     if not listed_in and _may_be_reused_address(seen, head):
-        return become(DataState.EMPTY, Wait(advice.possibly_other_cluster(head, seen.silent)))
+        return become(DataState.EMPTY, Wait(advice.possibly_other_cluster(seen.own, head, seen.silent)))
     if head.is_only_voter and not head.is_at_listed_address:  # as a learner, it would dial the wrong address
-        return become(DataState.EMPTY, Wait(advice.survivor_at_other_address(head)))
+        return become(DataState.EMPTY, Wait(advice.survivor_at_other_address(seen.own, head)))
     return become(DataState.EMPTY, join(seen, quorum))
 
 
@@ -64,7 +67,7 @@ def _takes_id(decision: Decision) -> bool:
         case (TakeId(member=member),):
             return not is_self_chosen(member.id)
         case (Wait(why=why),):
-            return any(one.kind is advice.RemedyKind.CONFIRM_NEW for one in why.remedies)
+            return any(one.kind is RemedyKind.CONFIRM_NEW for one in why.remedies)
     return False
 
 
@@ -90,7 +93,7 @@ def _has_place(seen: Observation, peer: PeerStatus) -> bool:
     return is_listed or peer.returning.get(seen.replaced_id) == ()
 
 
-def obstacle_to_repair(seen: Observation, quorum: Quorum) -> Explanation | None:
+def obstacle_to_repair(seen: Observation, quorum: Quorum) -> Finding | None:
     """Return why a member without ``--auto-join`` leaves its replacement to an operator, if it does."""
     head = quorum.head
     if seen.auto_join:
@@ -128,13 +131,13 @@ def _found(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     if seen.age < LISTENING_AGE:
         return become(DataState.EMPTY)
     if obstacle := _obstacle_to_founding(seen, evidence):
-        return become(DataState.EMPTY, Wait(Explanation(obstacle)))
+        return become(DataState.EMPTY, Wait(obstacle))
     if state is not DataState.FOUNDING and (reading := founding.archive_first(seen)):
         return reading
     if undecided := [peer for peer in peers if not peer.agrees_to_found]:
         peer = max(undecided, key=lambda peer: bool(peer.waits_for))
         if peer.waits_for:
-            return become(DataState.FOUNDING, Wait(Explanation(f"{peer.name} waits: {peer.waits_for}")))
+            return become(DataState.FOUNDING, Wait(advice.passing(f"{peer.name} waits: {peer.waits_for}")))
         return become(DataState.FOUNDING)
     # The founder with the first name chooses a random ID. With etcd's, which follows from the flags, a
     # volume from before an earlier founding could win an election.
@@ -144,15 +147,15 @@ def _found(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     return become(DataState.FOUNDING)
 
 
-def _obstacle_to_founding(seen: Observation, evidence: Evidence) -> str:
-    if absent := silence(seen.silent) or founding.unheard(seen, evidence.peers):  # it may still have the data
-        return f"a new cluster needs all members that are listed or have called, but {absent}"
+def _obstacle_to_founding(seen: Observation, evidence: Evidence) -> Finding | None:
+    own = seen.own
     if seen.only_joins:
-        return "no listed member has data, but --initial-cluster-state is existing"
-    for peer in evidence.peers:
-        if peer.founds != seen.own.founds:
-            return advice.other_founders(peer)
-    return ""
+        return advice.not_listed(own, [], seen.silent)
+    if absent := silence(seen.silent) or founding.unheard(seen, evidence.peers):  # it may still have the data
+        cause = f"a new cluster needs all members that are listed or have called, but {absent}"
+        return advice.waits(own, Obstacle.FOUNDERS_MISSING, cause)
+    other = next((peer for peer in evidence.peers if peer.founds != own.founds), None)
+    return other and advice.waits(own, Obstacle.FOUNDERS_MISSING, advice.other_founders(other))
 
 
 def admitting(quorum: Quorum) -> PeerStatus | None:
@@ -165,9 +168,9 @@ def join(seen: Observation, quorum: Quorum, kind: str = "") -> Join | Wait:
     """Return the request for a new ID, with the role that the member had before."""
     own, head, asked = seen.own, quorum.head, admitting(quorum)
     if asked is None:
-        return Wait(NO_FLAGS, kind)
+        return Wait(advice.no_flags(own), kind)
     if (namesake := head.named(own.name)) and namesake.id not in (own.member_id, _replaced(seen, head)):
-        return Wait(advice.name_is_listed(namesake), kind)
+        return Wait(advice.name_is_listed(own, namesake), kind)
     # ``member add`` announces an address, but no name.
     former = head.named(own.name) or next(filter(own.is_at, head.members), own.entry)
     stays_learner = seen.stays_learner if former is None else is_permanent_learner(former)

@@ -8,12 +8,8 @@ A member that finds damage keeps voting until the cluster can spare it, and the 
 files. While it follows a leader, it ignores a single peer's claim that it has lost data.
 """
 
-from kvorum.member.integrity.advice import (
-    NO_FLAGS,
-    Explanation,
-    explain,
-    histories_beside_leader,
-)
+from kvorum.advice.obstacles import Obstacle
+from kvorum.member.integrity.advice import explain, histories_beside_leader, no_flags, passing, waits
 from kvorum.member.integrity.comparison import missing_proof
 from kvorum.member.integrity.evidence import Evidence
 from kvorum.member.integrity.plan_empty import admitting, join
@@ -39,7 +35,7 @@ from kvorum.telemetry.logging import hex_id
 def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     own = seen.own
     if seen.told_removed is not None and not evidence.must_rejoin:  # after a restart, it could serve again
-        return become(state, Wait(Explanation("it was removed, and asks its peers whether it may return")))
+        return become(state, Wait(passing("it was removed, and asks its peers whether it may return")))
     # A restart would destroy deleted files, which may be the last copy. They give no vote anyway (rule 5).
     may_restart = not own.has_deleted_files or evidence.must_rejoin
     if may_restart and (transition := _transition(state, seen, evidence)):
@@ -109,7 +105,7 @@ def _requests(seen: Observation, evidence: Evidence) -> list[Action]:
         return []
     if evidence.quorum and (asked := admitting(evidence.quorum)):
         return [Promote(asked)]
-    return [Wait(NO_FLAGS)]
+    return [Wait(no_flags(own))]
 
 
 def _successor(evidence: Evidence) -> PeerStatus | None:
@@ -122,11 +118,13 @@ def _repair(seen: Observation, evidence: Evidence) -> Action:
     """Return the next step of a damaged member, which votes until the leader can spare it (rule 1)."""
     own, quorum = seen.own, evidence.quorum
     if own.is_leader:
-        return Wait(Explanation("no other voter is healthy"), REPAIR)
+        return Wait(waits(own, Obstacle.NO_HEALTHY_VOTER, "no other voter is healthy"), REPAIR)
     if seen.repair_limit:
         return at_limit(seen)
     if quorum is None:
-        return Wait(Explanation("it does not reach the leader and a majority of the voters"), REPAIR)
-    if obstacle := seen.move_obstacle or missing_proof(own, quorum.head):
-        return Wait(Explanation(obstacle), REPAIR)
+        return Wait(passing("it does not reach the leader and a majority of the voters"), REPAIR)
+    if seen.move_obstacle:
+        return Wait(waits(own, Obstacle.OWN_DISK, seen.move_obstacle), REPAIR)
+    if doubt := missing_proof(own, quorum.head):  # the leader's status may only be a moment older
+        return Wait(passing(doubt), REPAIR)
     return join(seen, quorum, REPAIR)

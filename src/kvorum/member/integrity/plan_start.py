@@ -25,9 +25,10 @@ but only for a moment once a leader has responded:
 from collections.abc import Sequence
 from typing import Final
 
+from kvorum.advice.obstacles import Obstacle
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity import advice
-from kvorum.member.integrity.advice import Explanation, RemedyKind, explain, remedy
+from kvorum.member.integrity.advice import explain
 from kvorum.member.integrity.comparison import missing_proof
 from kvorum.member.integrity.evidence import Evidence, best_informed, majority_among
 from kvorum.member.integrity.plan_empty import LISTENING_AGE, join, obstacle_to_repair
@@ -66,7 +67,7 @@ def decide(state: DataState, seen: Observation, evidence: Evidence) -> Decision:
     if own.files is FileState.OUTDATED:
         return _outdated(state, seen, evidence)
     if stranger := _listed_stranger(seen):
-        return become(DataState.OTHER_HISTORY, Wait(advice.alone_beside(stranger)))
+        return become(DataState.OTHER_HISTORY, Wait(advice.alone_beside(own, stranger)))
     if _waits_for_own_history(state, evidence):
         return become(DataState.OTHER_HISTORY, Wait(explain(evidence, seen.silent)))
     if _waits_for_new_id(state, seen, evidence):
@@ -158,10 +159,7 @@ def _outdated(state: DataState, seen: Observation, evidence: Evidence) -> Decisi
 
 def _unconfirmed(seen: Observation, evidence: Evidence) -> Decision:
     is_lost = seen.own.files is FileState.OUTDATED and not (seen.auto_repair and len(seen.own.members) > 1)
-    why = advice.outdated(evidence, seen.silent) if is_lost else explain(evidence, seen.silent)
-    is_beside_etcd = any(peer.state == FOREIGN for peer in evidence.same_history)
-    if seen.own.files is FileState.COPY and is_beside_etcd and not why.remedies:  # 3.4 proves no quorum
-        why = why._replace(remedies=(remedy(RemedyKind.CONFIRM_COPY, seen.own.name),))
+    why = (advice.outdated if is_lost else advice.unconfirmed)(evidence, seen.silent)
     return become(DataState.UNCONFIRMED, Wait(why))
 
 
@@ -227,9 +225,7 @@ def _replace(state: DataState, seen: Observation, evidence: Evidence) -> Decisio
     if evidence.quorum is None:
         return become(DataState.REPLACING, Wait(explain(evidence, seen.silent)))
     if doubt := missing_proof(own, evidence.quorum.head):
-        return become(
-            DataState.REPLACING, Wait(Explanation(doubt, (advice.with_new_id(RemedyKind.EMPTY, own),)))
-        )
+        return become(DataState.REPLACING, Wait(advice.waits(own, Obstacle.DIVERGED, doubt)))
     if seen.move_obstacle:
         return become(DataState.ENDED, Exit("; ".join(filter(None, (seen.fault, seen.move_obstacle)))))
     if own.files in _NEED_REPAIR and seen.repair_limit:
@@ -247,4 +243,4 @@ def _give_up(seen: Observation) -> Decision:
 def at_limit(seen: Observation) -> Wait:
     """Return the problem of a member whose disk has needed too many repairs."""
     cause = f"{seen.repair_limit}, and now {seen.fault}"
-    return Wait(Explanation(cause, (remedy(RemedyKind.REPLACE_DISK, seen.own.name),)), REPAIR_LIMIT)
+    return Wait(advice.waits(seen.own, Obstacle.REPAIR_LIMIT, cause), REPAIR_LIMIT)

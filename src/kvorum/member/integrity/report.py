@@ -16,9 +16,8 @@ from typing import Final, NamedTuple, final
 
 lazy from google.protobuf.json_format import MessageToDict
 
-from kvorum.api.problem_messages import encodable, problem_messages
+from kvorum.advice.messages import conclusion_message, encodable, problem_messages, wait_message
 from kvorum.config.settings import Config
-from kvorum.member.integrity import advice
 from kvorum.member.integrity.conclusions import conclude, listens_elsewhere
 from kvorum.member.integrity.evidence import Evidence
 from kvorum.member.integrity.records import EmptyJoin
@@ -35,7 +34,7 @@ from kvorum.telemetry.problems import Problems
 
 STATUS_PATH: Final = "/self-repair"
 
-_MAX_CHARACTERS: Final = 2000
+_MAX_CHARACTERS: Final = 4000
 _FRESH_CHECKS: Final = 4
 """Election timeouts after which a silent member no longer counts as waiting."""
 _FILES_WAIT_SECONDS: Final = 0.25
@@ -87,10 +86,12 @@ class RepairReporter:
         """Answer ``/self-repair``. A member without a node cannot know whether authentication is enabled."""
         is_root = self.node is not None and not self.node.auth.store.enabled
         status = await self.status(is_root=is_root)
-        status.problems.extend(problem_messages(self.problems, self.problems.now(), is_root=is_root))
-        for problem in status.problems:  # a wait that has no remedy usually ends by itself
+        status.problems.extend(
+            problem_messages(self.problems.current(), self.problems.now(), is_root=is_root)
+        )
+        for problem in status.problems:
             if problem.kind == JOIN:
-                problem.is_urgent = problem.advice != advice.RETRIES
+                problem.is_urgent = any(one.why.is_urgent for one in self._repair.waits)
         return json_response(MessageToDict(status, preserving_proto_field_name=True))
 
     async def status(self, *, is_root: bool) -> pb.RepairStatus:
@@ -129,16 +130,19 @@ class RepairReporter:
             status.empty_join_age_seconds = max(0.0, time.time() - join.at)
         for wait in self._repair.waits[:1]:
             status.advice, status.survivor = encodable(wait.why.advice), encodable(wait.why.survivor)
+            status.wait.CopyFrom(wait_message(wait.why) or pb.Wait())
         for one in own.members:
             urls = map(encodable, one.client_urls if is_root else ())
             status.members.add(
                 id=one.id, name=encodable(one.name), is_learner=one.is_learner, client_urls=urls
             )
         now = self._repair.problems.now()
-        for name, cause, since, heard_at in self._repair.exchange.waiting.values() if is_root else ():
+        for peer, since, heard_at in self._repair.exchange.waiting.values() if is_root else ():
             if now - heard_at < _FRESH_CHECKS * config.election_timeout_ms / 1000:
+                said = peer.name, peer.waits_for, peer.obstacle, peer.advice
+                name, cause, obstacle, advice = (text[:_MAX_CHARACTERS] for text in said)
                 status.waiting.add(
-                    name=name[:_MAX_CHARACTERS], cause=cause[:_MAX_CHARACTERS], age_seconds=now - since
+                    name=name, cause=cause, obstacle=obstacle, advice=advice, age_seconds=now - since
                 )
         return status
 
@@ -151,8 +155,7 @@ class RepairReporter:
         listener = listens_elsewhere(own, [str(url) for url in self._config.listen_peer_urls])
         if listener and not evidence.original and await self._misses_itself(own):
             found.insert(0, listener)
-        shown = ((one if is_root else one._replace(cause=""))._asdict() for one in found)
-        return [pb.Conclusion(**{name: encodable(text) for name, text in one.items()}) for one in shown]
+        return [conclusion_message(one, is_root=is_root) for one in found]
 
     async def _misses_itself(self, own: PeerStatus) -> bool:
         """Return whether a call to its listed address fails or reaches another process, without a timeout."""

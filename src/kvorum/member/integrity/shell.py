@@ -9,10 +9,12 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from typing import Final, final
 
+from kvorum.advice.findings import Finding
+from kvorum.advice.obstacles import Obstacle
+from kvorum.advice.remedies import RemedyKind
 from kvorum.cluster import request_ids
 from kvorum.config.settings import Config
 from kvorum.member.integrity import planner, states
-from kvorum.member.integrity.advice import Explanation, RemedyKind
 from kvorum.member.integrity.exchange import NotAdmittedError, Responses, StatusExchange
 from kvorum.member.integrity.monitor import Monitor, RunInThread
 from kvorum.member.integrity.records import EmptyJoin, FileCondition, FileSystem, MemberRecords
@@ -35,7 +37,6 @@ from kvorum.net.http1.client import HttpClient
 from kvorum.server.integrity import TABLE, Integrity
 from kvorum.storage.damage import DamageError
 from kvorum.telemetry.logging import Logger, hex_id
-from kvorum.telemetry.problem_kinds import KINDS
 from kvorum.telemetry.problems import Problems
 
 WAITING_PAUSE: Final = 0.5
@@ -152,7 +153,9 @@ class IntegrityChecks:
             state=states.announced(self.state, read.condition.files, has_raft=monitor is not None),
             joins_as=self.joins_as,
             peer_urls=(*status.peer_urls, *(self.exchange.aliases if status.member_id else ())),
-            waits_for=" ".join(f"{one.cause}. {one.advice}" if one.remedies else one.cause for one in told),
+            waits_for="; ".join(one.cause for one in told),
+            obstacle=told[0].obstacle.name if told and told[0].obstacle else "",
+            advice=" ".join(one.advice for one in told if one.is_urgent),
             may_found=self.state is DataState.FOUNDING,
             files=read.condition.files,
             is_damaged=status.is_damaged or read.condition.files is FileState.DAMAGED,
@@ -228,11 +231,12 @@ class IntegrityChecks:
             member_id = self.read.status.member_id
             records.save_identity(records.identity()._replace(member_id=member_id, condition=condition))
 
-    def stop_as_removed(self, why: Explanation) -> None:
+    def stop_as_removed(self, why: Finding) -> None:
         self.host.stop_as_removed()
-        self.log.warn("the member stops, and keeps its files", error=why.cause, advice=why.advice)
+        fields = {"obstacle": why.obstacle and why.obstacle.name, "error": why.cause, "advice": why.advice}
+        self.log.warn("the member stops, and keeps its files", fields)
 
-    def set_waits(self, waits: list[Wait], problems: Problems, ended: str) -> dict[str, Explanation]:
+    def set_waits(self, waits: list[Wait], problems: Problems, ended: str) -> dict[str, Finding]:
         """Clear the problems that have ended, and return those that the caller may report, by kind."""
         self.waits = waits
         if waits or self.state not in WITH_RAFT:
@@ -244,9 +248,7 @@ class IntegrityChecks:
             if kind not in current:
                 problems.clear(kind, line=ended)
         if why := current.pop(states.REPAIR_LIMIT, None):  # unlike the others, it never ends in a moment
-            problems.report(
-                states.REPAIR_LIMIT, why.cause, KINDS[states.REPAIR_LIMIT]._replace(advice=why.advice)
-            )
+            problems.report(states.REPAIR_LIMIT, why.cause, wait=why)
         return current
 
     def prepare_join(self, join: states.Join, *, is_running: bool) -> JoinRequest:
@@ -256,7 +258,7 @@ class IntegrityChecks:
         if is_spent or request_ids.is_self_chosen(self.joins_as) == join.stays_learner:
             self.joins_as = self.new_id()
         if obstacle := self.set_aside.make_room(with_database=is_running):
-            raise NotAdmittedError(obstacle)
+            raise NotAdmittedError(obstacle, Obstacle.OWN_DISK)
         return replace(
             self.request(self.joins_as), former_id=self.read.status.member_id, is_running=is_running
         )

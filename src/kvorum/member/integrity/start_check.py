@@ -9,7 +9,7 @@ from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.peer.reader import PEER_DIAL_RETRY_SECONDS
 from kvorum.config.settings import Config, ConfigError
 from kvorum.member.integrity import inspection, planner, states
-from kvorum.member.integrity.advice import REPEATED_FORCE, Explanation
+from kvorum.member.integrity.advice import REPEATED_FORCE, refused
 from kvorum.member.integrity.comparison import entry_for
 from kvorum.member.integrity.exchange import NotAdmittedError, Responses
 from kvorum.member.integrity.plan_empty import LISTENING_AGE
@@ -24,7 +24,6 @@ from kvorum.runtime import failpoint
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.revision import MAX_MAIN
 from kvorum.telemetry.logging import Logger, hex_id
-from kvorum.telemetry.problem_kinds import KINDS
 
 _CALLS_SECONDS: Final = 2 * PEER_DIAL_RETRY_SECONDS
 """For so long, a founder waits for calls, because its flags may be from before its cluster has grown."""
@@ -125,12 +124,12 @@ class StartCheck:
             for action in actions:
                 await self._perform(action, seen.fault)
         except (NotAdmittedError, joining.UndecidedError) as error:
-            waits.append(Wait(Explanation(str(error)), states.JOIN))
+            waits.append(Wait(refused(seen.own, error), states.JOIN))
         current = checks.set_waits(waits, checks.problems, "the member no longer waits for its cluster")
         fault = checks.read.condition.fault
         for kind, why in current.items() if checks.age(checks.read.at) >= LISTENING_AGE else ():
             cause = f"{why.cause}. It cannot continue: {fault}" if fault else why.cause
-            checks.problems.report(kind, cause, KINDS[kind]._replace(advice=why.advice))
+            checks.problems.report(kind, cause, wait=why)
 
     # --- observing ------------------------------------------------------------------------------------------
 

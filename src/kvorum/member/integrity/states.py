@@ -5,9 +5,9 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final, NamedTuple, final
 
+from kvorum.advice.findings import Finding
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity import status
-from kvorum.member.integrity.advice import Explanation
 from kvorum.member.integrity.status import FileState, PeerStatus
 from kvorum.server.integrity import TABLE, Cause
 
@@ -261,7 +261,7 @@ class RecordState:
 class Wait:
     """Report a problem, and change nothing."""
 
-    why: Explanation
+    why: Finding
     kind: str = ""
     """The kind of problem, if it is not that of the state's cause."""
 
@@ -284,7 +284,7 @@ class Exit:
 class StopAsRemoved:
     """Stop as etcd does, and keep the files, because ``member remove`` or a forced start has removed it."""
 
-    why: Explanation
+    why: Finding
 
 
 type Action = (

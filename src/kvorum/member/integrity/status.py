@@ -18,6 +18,8 @@ type Urls = tuple[str, ...]
 
 STATUS_PATH: Final = "/members/standing"
 JOIN_PATH: Final = "/members/join"
+OBSTACLE_HEADER: Final = "X-Kvorum-Obstacle"
+"""In a refusal to join, the name of the ``Obstacle``, a space, and the percent-encoded member in it."""
 
 BLANK: Final = "blank"
 """The data directory has never held a member."""
@@ -95,6 +97,9 @@ class PeerStatus:
     calls: bool = False
     """Whether it calls its peers when its status changes, as all do. Only release 0.4.0 reads it."""
     waits_for: str = ""
+    obstacle: str = ""
+    advice: str = ""
+    """Why it waits, the name of that ``Obstacle``, and its remedies. 0.4.0 sends all in ``waits_for``."""
     stays_learner: bool = False
     """Whether it would not ask for a promotion."""
     founds: int = 0

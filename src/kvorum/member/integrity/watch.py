@@ -8,7 +8,7 @@ from typing import Final, final
 from kvorum.base import limits
 from kvorum.errors import EtcdError
 from kvorum.member.integrity import planner, states
-from kvorum.member.integrity.advice import Explanation
+from kvorum.member.integrity.advice import passing, refused
 from kvorum.member.integrity.comparison import unconfirmed_peers
 from kvorum.member.integrity.exchange import NotAdmittedError, Responses
 from kvorum.member.integrity.history import FIRST_TERM
@@ -145,7 +145,7 @@ class Watch:
                 checks.log.error("unexpected error in the checks of the member's data", error=error)
                 if checks.state is DataState.ENDED:
                     checks.host.fail(error)
-                self._report([Wait(Explanation(repr(error)), states.REPAIR)])
+                self._report([Wait(passing(repr(error)), states.REPAIR)])
             if checks.state is DataState.ENDED:
                 return
             if self._node.position.leader:
@@ -179,8 +179,9 @@ class Watch:
             for action in actions:
                 await self._perform(action, seen.fault)
         except (NotAdmittedError, EtcdError) as error:
-            cause = error.message if isinstance(error, EtcdError) else str(error)
-            waits.append(Wait(Explanation(cause), states.REPAIR if seen.own.is_damaged else states.JOIN))
+            waits.append(
+                Wait(refused(seen.own, error), states.REPAIR if seen.own.is_damaged else states.JOIN)
+            )
         self._report(waits)
 
     def _report(self, waits: list[Wait]) -> None:
@@ -192,8 +193,8 @@ class Watch:
             entry = KINDS[kind]
             if kind == states.JOIN:
                 entry = JOIN_AS_LEARNER if checks.status().leader else JOIN_WITHOUT_LEADER
-            is_urgent = kind == states.HISTORY or bool(why.remedies)
-            problems.report(kind, why.cause, entry._replace(advice=why.advice, is_urgent=is_urgent))
+            is_urgent = kind == states.HISTORY or why.is_urgent
+            problems.report(kind, why.cause, entry._replace(is_urgent=is_urgent), wait=why)
 
     # --- observing ------------------------------------------------------------------------------------------
 

@@ -8,11 +8,14 @@ import asyncio
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple, Protocol, final
+from urllib.parse import quote
 
 from kvorum import errors
+from kvorum.advice.obstacles import Obstacle
 from kvorum.cluster.conf_changes import Change, MemberInfo
 from kvorum.cluster.reconfigure import parse_peer_urls
 from kvorum.errors import EtcdError
@@ -23,7 +26,7 @@ from kvorum.member.integrity.self_repair.admission_planner import (
     UnverifiedError,
     next_change,
 )
-from kvorum.member.integrity.status import Admitted, JoinRequest, PeerStatus
+from kvorum.member.integrity.status import OBSTACLE_HEADER, Admitted, JoinRequest, PeerStatus
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime import failpoint
@@ -51,10 +54,6 @@ class AdmissionNeeds(NamedTuple):
     promote: Callable[[MemberInfo, str], Awaitable[None]]
     verify_files: Callable[[], Awaitable[str]]
     """Reads all files of the member, and returns why they may not be a good copy, or an empty text."""
-
-
-def _refusal(text: str) -> EtcdError:
-    return EtcdError(errors.FAILED_PRECONDITION, text)
 
 
 @final
@@ -106,13 +105,19 @@ class Admission:
                 await self._step(request)
         except EtcdError as error:
             return error_response(503, error.message)
+        except JoinRefusedError as refused:
+            named = quote(refused.named, errors="replace")
+            return error_response(503, str(refused), [(OBSTACLE_HEADER, f"{refused.obstacle.name} {named}")])
         admitted = Admitted(self._cluster.id, tuple(self._cluster.listed()))
         return HttpResponse(200, admitted.encode(), (APPLICATION_JSON,))
 
     async def _step(self, request: JoinRequest) -> None:
         node = self._node
         if request.token != self._exchange.own().token:
-            raise _refusal("its --initial-cluster-token is different, so this may be another cluster")
+            raise JoinRefusedError(
+                "its --initial-cluster-token is different, so this may be another cluster",
+                Obstacle.OTHER_TOKEN,
+            )
         if not node.position.is_leader:
             await self._take_over()
             raise errors.ERR_NOT_LEADER
@@ -146,7 +151,9 @@ class Admission:
         peers = (await self._exchange.ask_all(one.peer_urls for one in cluster.others())).statuses
         applicant = await self._exchange.ask(urls)
         if isinstance(applicant, str):
-            raise _refusal(f"it cannot reach the new member at {urls[0]}: {applicant}")
+            raise JoinRefusedError(
+                f"it cannot reach the new member at {urls[0]}: {applicant}", Obstacle.UNREACHABLE
+            )
         plan = partial(self._plan, replace(request, peer_urls=urls), applicant, peers)
         while not (change := plan()).is_addition:
             name = cluster.members[change.member_id].name
@@ -165,13 +172,15 @@ class Admission:
         """Make a change, unless another one for which it has to wait makes it wrong."""
 
         def check() -> None:
-            if plan() != change:
-                raise _refusal("the members have changed meanwhile")
+            with suppress(JoinRefusedError):  # the next request gets the reason
+                if plan() == change:
+                    return
+            raise EtcdError(errors.FAILED_PRECONDITION, "the members have changed meanwhile")
 
         await self._node.reconfigure.change_as_leader(change, check)
 
     def _plan(self, request: JoinRequest, applicant: PeerStatus, peers: Sequence[PeerStatus]) -> Change:
-        """Return the next change by what the leader knows now. Raises EtcdError."""
+        """Return the next change by what the leader knows now. Raises JoinRefusedError."""
         cluster, now = self._cluster, self._node.timers.time()
         self._verified = {one: result for one, result in self._verified.items() if now < result[1]}
         failure, _ = self._verified.get(request.former_id, (None, 0.0))
@@ -192,9 +201,7 @@ class Admission:
         except UnverifiedError as unverified:
             if failure is None and (self._verifying is None or self._verifying.done()):
                 self._verifying = Tasks(self._log).spawn(self._verify(request.former_id))
-            raise _refusal(f"{unverified}: {failure}" if failure else str(unverified)) from None
-        except JoinRefusedError as refused:
-            raise _refusal(str(refused)) from None
+            raise JoinRefusedError(f"{unverified}: {failure}" if failure else str(unverified)) from None
 
     async def _verify(self, member_id: int) -> None:
         self._log.info("verifying the files before a damaged voter is replaced", member_id=hex_id(member_id))

@@ -8,18 +8,19 @@ from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import final
 
+from kvorum.advice.obstacles import Obstacle
 from kvorum.base import limits
-from kvorum.base.procedures import rejoin_member
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import Change, MemberInfo
+from kvorum.member.integrity.advice import ObstacleError
 from kvorum.member.integrity.comparison import missing_proof
 from kvorum.member.integrity.status import JoinRequest, PeerStatus, is_permanent_learner
 from kvorum.raft.quorum import majority
 from kvorum.telemetry.logging import hex_id
 
 
-class JoinRefusedError(Exception):
-    """The request must wait. The text says what for."""
+class JoinRefusedError(ObstacleError):
+    """The request must wait. The text says what for, and release 0.4.0 depends on its words."""
 
 
 class UnverifiedError(JoinRefusedError):
@@ -55,11 +56,13 @@ def next_change(request: JoinRequest, view: LeaderView) -> Change:
     applicant = view.applicant
     if applicant.joins_as != request.member_id:
         raise JoinRefusedError(
-            f"another process, {applicant.name}, responds at the new member's address {request.peer_urls[0]}"
+            f"another process, {applicant.name}, responds at the new member's address {request.peer_urls[0]}",
+            Obstacle.ADDRESS_TAKEN,
+            applicant.name,
         )
     old = _predecessors(request, view)
     if doubt := missing_proof(applicant, view.own):
-        raise JoinRefusedError(f"{doubt}: it can join only without that data. {rejoin_member(request.name)}")
+        raise JoinRefusedError(f"{doubt}: it can join only without that data", Obstacle.DIVERGED)
     abandoned = [one for one in view.own.members if _has_abandoned_join(view, one)]
     _check_turn(request, view, old + abandoned)
     for member in old:
@@ -79,7 +82,8 @@ def _predecessors(request: JoinRequest, view: LeaderView) -> list[MemberInfo]:
     if request.former_id in view.removed and request.former_id not in view.own.returning:
         raise JoinRefusedError(
             f"an operator has removed the member {hex_id(request.former_id)}: it can join again only without"
-            f" its files. {rejoin_member(request.name)}"
+            " its files",
+            Obstacle.REMOVED,
         )
     old = []
     for member in view.own.members:
@@ -89,11 +93,13 @@ def _predecessors(request: JoinRequest, view: LeaderView) -> list[MemberInfo]:
             old.append(member)
         elif has_files:
             raise JoinRefusedError(
-                f"the files belong to {member.name}: check --name, --data-dir and --wal-dir"
+                f"the files belong to {member.name}: check --name, --data-dir and --wal-dir",
+                Obstacle.OTHER_NAME,
             )
         elif has_address:
             raise JoinRefusedError(
-                f"the peer URL belongs to the member {member.name}: check --name, or remove it"
+                f"the peer URL belongs to the member {member.name}: check --name, or remove it",
+                Obstacle.OTHER_NAME,
             )
     return old
 
@@ -121,7 +127,9 @@ def _check_turn(request: JoinRequest, view: LeaderView, old: Sequence[MemberInfo
         learner = f"{staying[0].name or 'a member that has not started'} ({hex_id(staying[0].id)})"
         raise JoinRefusedError(
             f"a new member begins as a learner, but {learner} is one already: promote or remove it, or raise"
-            " --max-learners on all members"
+            " --max-learners on all members",
+            Obstacle.LEARNER_IN_THE_WAY,
+            learner,
         )
 
 
@@ -132,7 +140,8 @@ def _check_dead(request: JoinRequest, view: LeaderView, member: MemberInfo) -> N
     )
     if set(member.peer_urls) != set(request.peer_urls) and not responds_there:
         raise JoinRefusedError(
-            f"the cluster lists {member.name} ({hex_id(member.id)}) at {member.peer_urls[0]}: check --name"
+            f"the cluster lists {member.name} ({hex_id(member.id)}) at {member.peer_urls[0]}: check --name",
+            Obstacle.OTHER_NAME,
         )
     if member.id in view.heard or any(member.id in one.connected for one in view.peers):
         raise JoinRefusedError(

@@ -53,10 +53,10 @@ def _lines(report: Diagnosis) -> Iterator[str]:
     for finding in report.findings:
         level = coloured("ACTION", "red", sys.stdout) if finding.level == "action" else "WARNING"
         yield f"{level}: {finding.summary}"
-        yield f"  {finding.evidence}"
+        yield f"  {finding.cause}"
         yield f"  {finding.advice}"
         yield from (f"    {command}" for command in finding.commands)
-        yield from (f"  Also: {one.summary}. {one.evidence}" for one in finding.symptoms)
+        yield from (f"  Also: {one.summary}. {one.cause}" for one in finding.symptoms)
         yield ""
     if report.members:
         answering = sum(one.state == "up" for one in report.members)
