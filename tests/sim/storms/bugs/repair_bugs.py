@@ -11,7 +11,7 @@ from kvorum.member.integrity.records import MemberRecords
 from kvorum.member.integrity.self_repair import admission_planner
 from kvorum.member.integrity.self_repair.set_aside import SetAside
 from kvorum.member.integrity.start_check import StartCheck
-from kvorum.member.integrity.status import Promise
+from kvorum.member.integrity.status import PeerStatus, Promise
 from kvorum.member.integrity.watch import Watch
 from kvorum.raft.rawnode import RawNode
 from kvorum.sim.bugs.bug import Bug
@@ -76,7 +76,7 @@ REPAIR_BUGS: Final = {
     ),
     "admit-a-twin": _bug(
         "a process with the name of a living member replaces it",
-        ((admission_planner, "_check_dead", do_nothing),),
+        ((admission_planner, "_check_dead", do_nothing), (PeerStatus, "named", do_nothing)),
         ("twin",), 10, _storm("twin"),
     ),
     "repair-together": _bug(
