@@ -73,7 +73,7 @@ class ChecksHost:
 
 @final
 @dataclass
-class Reading:
+class DirectoryReading:
     """What a member has found when it last read its directory."""
 
     status: PeerStatus
@@ -130,7 +130,7 @@ class IntegrityChecks:
             admits=config.manages_membership,
             calls=True,
         )
-        self.read = Reading(process, self.time())
+        self.read = DirectoryReading(process, self.time())
 
     def new_id(self) -> int:
         """Return a random ID. That of a member which stays a learner is like one from ``member add``."""
