@@ -58,7 +58,7 @@ class SimulatedMember:
         return False
 
     @asynccontextmanager
-    async def watch_stream(self, *_: object) -> AsyncIterator[SilentStream]:
+    async def watch_stream(self, *_: object, **__: object) -> AsyncIterator[SilentStream]:
         """Open a watch stream."""
         yield SilentStream(self.has_confirmed)
 

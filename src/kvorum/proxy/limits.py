@@ -33,6 +33,9 @@ PROXY_LENT_CONNECTIONS: Final = 8
 """Connections to its member that a grpc-proxy lends to one client each (etcd: all share one)."""
 PROXY_PROGRESS_SECONDS: Final = 0.5
 """How long a grpc-proxy waits for a member's progress. A member may ignore the request for it."""
+PROXY_KEEPING_UP_SECONDS: Final = 5.0
+"""How long a slow client must keep up before its watches are shared again. Each time that it falls behind,
+the member repeats the events that were on their way."""
 PROXY_STREAM_RETRY_SECONDS: Final = 0.1
 """Pause between two attempts to open a stream to members (etcd ``leader.go``: ``retryPerSecond``)."""
 PROXY_SYNC_SECONDS: Final = 5.0

@@ -29,7 +29,7 @@ class SharedResponse:
 
     def __init__(self, header: rpc_pb2.ResponseHeader, events: Sequence[kv_pb2.Event]) -> None:
         self._events: Final = events
-        self._first: Final = events[0].kv.mod_revision
+        self.first_revision: Final = events[0].kv.mod_revision
         self.last_revision: Final = events[-1].kv.mod_revision
         self._header: Final = rpc_pb2.ResponseHeader()
         self._header.CopyFrom(header)
@@ -38,7 +38,7 @@ class SharedResponse:
 
     def messages(self, watcher: ClientWatcher) -> list[bytes]:
         """Return the messages for a watcher, or none if it has seen all events or filters them."""
-        start = max(watcher.next_revision, self._first)
+        start = max(watcher.next_revision, self.first_revision)
         name = (watcher.options, start, watcher.fragment)
         bodies = self._made.get(name)
         if bodies is None:

@@ -81,6 +81,8 @@ class Routes:
 
     def __init__(self, options: ConnectionOptions) -> None:
         self.watches: Final = MemberRoute(options)
+        self.slow_watches: Final = MemberRoute(options)
+        """A member that lacks memory may close a connection with unread responses."""
         self.waits: Final = MemberRoute(options)
         """For locks and elections, which would keep a borrowed connection for hours."""
         self._streams: Final = MemberRoute(options)
@@ -88,7 +90,8 @@ class Routes:
         self._free: Final = [MemberRoute(options) for _ in range(PROXY_LENT_CONNECTIONS)]
         self._lent: Final[dict[Hashable, MemberRoute]] = {}
         self._calls: Final[Counter[Hashable]] = Counter()
-        self._all: Final = (self.watches, self.waits, self._streams, *self._shared, *self._free)
+        fixed = (self.watches, self.slow_watches, self.waits, self._streams)
+        self._all: Final = (*fixed, *self._shared, *self._free)
 
     @contextmanager
     def of(self, connection: object, *, is_stream: bool, has_priority: bool) -> Iterator[MemberRoute | None]:

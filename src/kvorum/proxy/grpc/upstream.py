@@ -157,22 +157,26 @@ class Upstream:
 
     @asynccontextmanager
     async def watch_stream(
-        self, metadata: Metadata, *, has_events: bool = True
+        self, metadata: Metadata, *, has_events: bool = True, is_slow: bool = False
     ) -> AsyncIterator[ClientStream]:
         """Open a watch stream, and cancel it at the end. If the member cannot serve it, others are preferred.
 
         One without events stays on the pool's connection, whose pings then notice a member that has vanished.
+        The end of a slow one says nothing about the member: it is read late, and members end such streams.
 
         Raises:
             EtcdError: No member could be reached.
             ValueError: The metadata cannot be sent.
         """
-        route = self._routes.watches if has_events else None
-        stream = await self._pool.stream(WATCH, metadata=_encode(metadata), route=route)
+        route = self._routes.slow_watches if is_slow else self._routes.watches
+        stream = await self._pool.stream(
+            WATCH, metadata=_encode(metadata), route=route if has_events else None
+        )
         try:
             yield stream
         except EtcdError as error:
-            if error.code == UNAVAILABLE or state_of(error.message) is MemberState.UNAVAILABLE:
+            is_broken = error.code == UNAVAILABLE or state_of(error.message) is MemberState.UNAVAILABLE
+            if is_broken and not is_slow:
                 self._pool.note_broken(stream)
             raise
         finally:

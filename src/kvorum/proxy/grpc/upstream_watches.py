@@ -1,12 +1,14 @@
-"""Watch streams to members: one for each token, with one watch for each `WatchBroadcast`.
+"""Watch streams to members, with one watch for each `WatchBroadcast`: one for each token and slow client.
 
 A broken stream is replaced, if necessary at another member. Every watch on it continues from the next
 revision that it has to deliver. The streams require a leader, so that a partitioned member does not keep
-watchers waiting. Reading never waits for clients.
+watchers waiting. Only the stream of a slow client waits for that client, so that flow control holds its
+backlog at the member.
 """
 
 import asyncio
 from collections import deque
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, Protocol, final
 
@@ -37,13 +39,22 @@ class WatchResponseHandler(Protocol):
 
 @final
 class UpstreamWatches:
-    """The stream of one token. It exists while there are watches on it."""
+    """A stream to a member. It exists while there are watches on it.
+
+    ``wait_for_client`` is given for a slow client, and is awaited after each response.
+    """
 
     def __init__(
-        self, upstream: Upstream, handler: WatchResponseHandler, token: str, uses_reserve: bool = False
+        self,
+        upstream: Upstream,
+        handler: WatchResponseHandler,
+        token: str,
+        uses_reserve: bool,
+        wait_for_client: Callable[[], Awaitable[object]] | None,
     ) -> None:
         self._upstream: Final = upstream
         self._handler: Final = handler
+        self._wait_for_client: Final = wait_for_client
         metadata: Metadata = (HAS_LEADER, ("token", token)) if token else (HAS_LEADER,)
         self._metadata: Final = (*metadata, (WATCH_RESERVE_METADATA, "true")) if uses_reserve else metadata
         self._broadcasts: Final[dict[int, WatchBroadcast]] = {}
@@ -53,7 +64,7 @@ class UpstreamWatches:
         self._progress_requests = self._progress_responses = self._progress_revision = 0
         self._has_progress: Final = asyncio.Event()
         self._asking: Final = asyncio.Lock()
-        self._next_request: asyncio.Task[None] | None = None
+        self._next_request: asyncio.Task[bool] | None = None
         self.task: Final = asyncio.get_running_loop().create_task(self._run())
 
     def __len__(self) -> int:
@@ -69,8 +80,11 @@ class UpstreamWatches:
             cancel = rpc_pb2.WatchCancelRequest(watch_id=broadcast.id)
             self._stream.write(rpc_pb2.WatchRequest(cancel_request=cancel).SerializeToString())
 
-    def request_progress(self) -> asyncio.Task[None]:
-        """Return a task that asks the member for progress. Clients share it until it has sent the request."""
+    def request_progress(self) -> asyncio.Task[bool]:
+        """Return a task that asks the member for progress, and returns whether it has responded in time.
+
+        Clients share the task until it has sent the request.
+        """
         if self._next_request is None:
             self._next_request = asyncio.get_running_loop().create_task(self._ask())
         return self._next_request
@@ -83,7 +97,7 @@ class UpstreamWatches:
         )
         return self._progress_revision if broadcast.created_revision and is_later else 0
 
-    async def _ask(self) -> None:
+    async def _ask(self) -> bool:
         async with self._asking:
             self._next_request, stream = None, self._stream
             if stream is not None and await self._upstream.has_reliable_progress(stream):
@@ -92,12 +106,14 @@ class UpstreamWatches:
                 stream.write(_PROGRESS)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(PROXY_PROGRESS_SECONDS):
-                        await self._has_progress.wait()
+                        return await self._has_progress.wait()
+            return False
 
     async def _run(self) -> None:
+        is_slow = self._wait_for_client is not None
         while True:
             try:
-                async with self._upstream.watch_stream(self._metadata) as stream:
+                async with self._upstream.watch_stream(self._metadata, is_slow=is_slow) as stream:
                     self._unanswered.clear()
                     self._progress_requests = self._progress_responses = self._progress_revision = 0
                     for broadcast in self._broadcasts.values():
@@ -122,6 +138,9 @@ class UpstreamWatches:
             prev_kv=True,
             watch_id=broadcast.id,
         )
+        if (only := broadcast.slow_watcher) is not None:
+            create.prev_kv = only.prev_kv
+            create.filters.extend([create.NOPUT] * only.no_put + [create.NODELETE] * only.no_delete)
         stream.write(rpc_pb2.WatchRequest(create_request=create).SerializeToString())
 
     async def _read(self, stream: ClientStream) -> None:
@@ -144,6 +163,9 @@ class UpstreamWatches:
                 del self._broadcasts[broadcast.id]
             if response.canceled or not response.created:
                 self._handler.handle_response(broadcast, response)
+                if self._wait_for_client is not None:
+                    del message, response  # the client may never read again
+                    await self._wait_for_client()
             elif not is_checked:
                 is_checked = True
                 if header.revision < history.revision or header.cluster_id != history.cluster_id:

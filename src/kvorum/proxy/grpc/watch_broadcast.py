@@ -14,16 +14,21 @@ soon as possible. After each delivery, the proxy looks for another broadcast of 
 reached the same revision. If there is one, the watchers are moved to it, and their old broadcast is closed.
 They never move to one that is behind, because new watches of the past could then stop their events.
 
+A slow watcher shares its broadcast with no other, so that the broadcast can wait for its client.
+
 Invariants (``check_invariants``): a broadcast has watchers, each watcher refers to its broadcast, and no
 watcher needs a revision before its broadcast's. Source of behaviour: etcd
 ``server/proxy/grpcproxy/watch_broadcast(s).go``.
 """
 
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from typing import Final, final
 
 from kvorum.base.limits import WATCHER_BYTES
 from kvorum.proto import kv_pb2
+
+type StreamKey = tuple[str, bool, object]
+"""A stream to a member: its token, whether it uses the reserve, and its slow client or None."""
 
 
 @final
@@ -40,6 +45,7 @@ class ClientWatcher:
         "end",
         "fragment",
         "id",
+        "is_slow",
         "key",
         "next_revision",
         "no_delete",
@@ -61,12 +67,19 @@ class ClientWatcher:
         """The start revision, if it was in the future when the watcher was created; otherwise 0."""
         self.connection_bytes = 0
         """The size of this watcher and of those that its connection had before."""
+        self.is_slow = False
+        """Whether it has fallen behind. It may change only while the watcher has no broadcast."""
         self.progress = False
         self.prev_kv = False
         self.no_put = False
         self.no_delete = False
         self.fragment = False
         self.broadcast: WatchBroadcast | None = None
+
+    @property
+    def group(self) -> Hashable:
+        """Watchers of the same group may share a broadcast."""
+        return self if self.is_slow else (self.token, self.key, self.end)
 
     @property
     def options(self) -> tuple[bool, bool, bool]:
@@ -93,8 +106,8 @@ class WatchBroadcast:
     """One watch at a member, and its watchers. ``id`` is the watch's ID at the member."""
 
     __slots__ = (
-        "created_revision", "earlier_requests", "end", "id", "is_current", "key", "next_revision", "token",
-        "uses_reserve", "watchers",
+        "created_revision", "earlier_requests", "end", "group", "id", "is_current", "key", "next_revision",
+        "slow_watcher", "token", "uses_reserve", "watchers",
     )  # fmt: skip
 
     def __init__(self, watch_id: int, first: ClientWatcher) -> None:
@@ -103,6 +116,8 @@ class WatchBroadcast:
         self.end: Final = first.end
         self.token: Final = first.token
         """The token of all its watchers."""
+        self.group: Final = first.group
+        self.slow_watcher: Final = first if first.is_slow else None
         self.next_revision = first.next_revision
         self.created_revision = 0
         """The member's revision when it created the watch. Earlier events are from the past."""
@@ -114,23 +129,23 @@ class WatchBroadcast:
         self.watchers: Final[dict[ClientWatcher, None]] = {}
 
     @property
-    def stream_key(self) -> tuple[str, bool]:
+    def stream_key(self) -> StreamKey:
         """Broadcasts with the same key share a stream to a member."""
-        return self.token, self.uses_reserve
+        return self.token, self.uses_reserve, self.slow_watcher and self.slow_watcher.stream
 
 
 @final
 class WatchBroadcasts:
-    """All broadcasts, by token and interval."""
+    """All broadcasts, by the group of their watchers."""
 
     def __init__(self) -> None:
-        self._by_interval: Final[dict[tuple[str, bytes, bytes], list[WatchBroadcast]]] = {}
+        self._groups: Final[dict[Hashable, list[WatchBroadcast]]] = {}
         self._made = self._open = 0
         self.watchers = 0
         """Number of watchers that have a broadcast."""
 
     def __iter__(self) -> Iterator[WatchBroadcast]:
-        for group in self._by_interval.values():
+        for group in self._groups.values():
             yield from group
 
     @property
@@ -140,7 +155,7 @@ class WatchBroadcasts:
 
     def next_revision(self, token: str, key: bytes, end: bytes) -> int:
         """Return the highest next revision of an interval's current broadcasts; 1 without one."""
-        group = self._by_interval.get((token, key, end), ())
+        group = self._groups.get((token, key, end), ())
         return max((broadcast.next_revision for broadcast in group if broadcast.is_current), default=1)
 
     def add(self, watcher: ClientWatcher, *, from_now: bool = False) -> WatchBroadcast | None:
@@ -150,7 +165,7 @@ class WatchBroadcasts:
         now on. Then every current broadcast of the interval is suitable, even one that has already
         delivered newer revisions than the watcher's.
         """
-        group = self._by_interval.setdefault((watcher.token, watcher.key, watcher.end), [])
+        group = self._groups.setdefault(watcher.group, [])
         fitting = [
             broadcast
             for broadcast in group
@@ -190,7 +205,7 @@ class WatchBroadcasts:
         Returns True if another broadcast has taken over its watchers. The caller must then close this one.
         """
         broadcast.next_revision = max(broadcast.next_revision, next_revision)
-        group = self._by_interval[broadcast.token, broadcast.key, broadcast.end]
+        group = self._groups[broadcast.group]
         for other in group:
             if other is not broadcast and other.next_revision == broadcast.next_revision:
                 other.is_current |= broadcast.is_current
@@ -215,10 +230,10 @@ class WatchBroadcasts:
 
     def check_invariants(self) -> None:
         count = 0
-        for (token, key, end), group in self._by_interval.items():
+        for name, group in self._groups.items():
             assert group, "an interval has no broadcasts"
             for broadcast in group:
-                assert (broadcast.token, broadcast.key, broadcast.end) == (token, key, end)
+                assert all(watcher.group == name for watcher in broadcast.watchers)
                 assert broadcast.watchers, "a broadcast has no watchers"
                 for watcher in broadcast.watchers:
                     count += 1
@@ -227,11 +242,11 @@ class WatchBroadcasts:
         assert (count, len([*self])) == (self.watchers, self._open)
 
     def _drop(self, broadcast: WatchBroadcast) -> None:
-        group = self._by_interval[broadcast.token, broadcast.key, broadcast.end]
+        group = self._groups[broadcast.group]
         group.remove(broadcast)
         self._open -= 1
         if not group:
-            del self._by_interval[broadcast.token, broadcast.key, broadcast.end]
+            del self._groups[broadcast.group]
 
 
 def _join(broadcast: WatchBroadcast, watcher: ClientWatcher) -> None:

@@ -6,9 +6,11 @@ with the same keys and token (``watch_broadcast.py``).
 Before the proxy creates a watcher, it reads the watcher's keys with the client's token. A member refuses this
 read if the user lacks the permission, as with etcd's proxy. The response also contains the current revision.
 
-If a client does not read its events, its buffer fills up to a limit. Then the proxy removes the watcher from
-its broadcast, and stores the next revision that the watcher needs. When the client has read, the watcher
-continues from there. Other clients are not affected. (etcd's proxy ends the stream of such a client.)
+If a client's buffer is full, a watcher that gets an event becomes *slow*, and leaves its broadcast so that it
+delays no others. When the client has read, its slow watchers continue on a stream of their own, which the
+proxy reads only as fast as the client does. The member thus keeps the backlog and sends it once, as for a
+direct client. Once the client has kept up for a while, they are shared again. (etcd's proxy ends the stream
+of such a client.)
 
 A member whose memory for watches is full still accepts the first watches of each connection, but it sees only
 the proxy's connection. So the proxy counts the watchers of each client. If a member refuses one of a client's
@@ -23,6 +25,7 @@ does not respond. Source of behaviour: etcd ``server/proxy/grpcproxy/watch.go``,
 """
 
 import asyncio
+from collections.abc import Iterable
 from typing import Final, final
 
 from kvorum.base.limits import ASSURED_WATCH_BYTES, MAX_REQUEST_ELEMENTS
@@ -46,8 +49,8 @@ from kvorum.proxy.grpc.leader import Leader
 from kvorum.proxy.grpc.responses import SharedResponse, with_id
 from kvorum.proxy.grpc.upstream import CLIENT, CREDENTIALS, Metadata, Upstream, forwarded_metadata
 from kvorum.proxy.grpc.upstream_watches import INVALID_ID, UpstreamWatches
-from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
-from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS
+from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, StreamKey, WatchBroadcast, WatchBroadcasts
+from kvorum.proxy.limits import PROXY_KEEPING_UP_SECONDS, PROXY_STREAM_RETRY_SECONDS
 from kvorum.proxy.metrics import GrpcProxyMetrics
 from kvorum.runtime.memory import Pool
 
@@ -80,7 +83,7 @@ class WatchProxy:
         self.namespace: Final = namespace
         self._metrics: Final = metrics
         self._broadcasts: Final = WatchBroadcasts()
-        self._upstream_watches: Final[dict[tuple[str, bool], UpstreamWatches]] = {}
+        self._upstream_watches: Final[dict[StreamKey, UpstreamWatches]] = {}
         self.memory: Final = Pool()
         """The size of the watchers of each client's connection."""
         self._streams: Final[set[_ClientStream]] = set()
@@ -147,10 +150,10 @@ class WatchProxy:
         """Return the revision up to which a broadcast has delivered an interval's events; 0 without one."""
         return self._broadcasts.next_revision(token, key, end) - 1
 
-    def request_progress(self, token: str) -> asyncio.Task[None] | None:
-        """Ask the member for the progress of a token's watches, if there are any."""
-        watches = self._upstream_watches.get((token, False))
-        return None if watches is None else watches.request_progress()
+    def request_progress(self, watchers: Iterable[ClientWatcher]) -> set[asyncio.Task[bool]]:
+        """Ask the member for progress on each stream that serves one of these watchers."""
+        keys = {watcher.broadcast.stream_key for watcher in watchers if watcher.broadcast is not None}
+        return {self._upstream_watches[key].request_progress() for key in keys}
 
     def reached_revision(self, watcher: ClientWatcher) -> int:
         """Return the revision up to which a watcher has all its events, according to its member."""
@@ -166,6 +169,13 @@ class WatchProxy:
         if broadcast is not None:
             self._close(broadcast)
         self._metrics.watchers_shared = self._broadcasts.shared_watchers
+
+    def share_again(self, watcher: ClientWatcher) -> None:
+        """Let a slow watcher continue like any other, from the revision that its member has confirmed."""
+        watcher.next_revision = self.reached_revision(watcher) + 1
+        self.remove(watcher)
+        watcher.is_slow = False
+        self.add(watcher)
 
     # --- responses of members -----------------------------------------------------------------------------
 
@@ -197,10 +207,13 @@ class WatchProxy:
         waiting = []
         for watcher in broadcast.watchers:
             messages = delivery.messages(watcher)
-            if messages and not _stream_of(watcher).offer(messages):
+            next_revision = delivery.last_revision + 1
+            if messages and watcher.is_slow:
+                _stream_of(watcher).send(messages)
+            elif messages and not _stream_of(watcher).offer(messages):
                 waiting.append(watcher)
-            elif watcher.next_revision <= delivery.last_revision:
-                watcher.next_revision = delivery.last_revision + 1
+                next_revision = delivery.first_revision  # the earlier ones may be compacted
+            watcher.next_revision = max(watcher.next_revision, next_revision)
         self._metrics.events_shared += len(broadcast.watchers) - 1
         for watcher in waiting:
             self.remove(watcher)
@@ -253,7 +266,11 @@ class WatchProxy:
     def _open(self, broadcast: WatchBroadcast) -> None:
         key = broadcast.stream_key
         if key not in self._upstream_watches:
-            self._upstream_watches[key] = UpstreamWatches(self._upstream, self, *key)
+            slow = broadcast.slow_watcher
+            wait = None if slow is None else _stream_of(slow).has_sent_all.wait
+            self._upstream_watches[key] = UpstreamWatches(
+                self._upstream, self, broadcast.token, broadcast.uses_reserve, wait
+            )
         self._upstream_watches[key].open(broadcast)
 
     def _close(self, broadcast: WatchBroadcast) -> None:
@@ -262,7 +279,7 @@ class WatchProxy:
             watches.close(broadcast)
             self._reap(broadcast.stream_key)
 
-    def _reap(self, key: tuple[str, bool]) -> None:
+    def _reap(self, key: StreamKey) -> None:
         watches = self._upstream_watches.get(key)
         if watches is not None and not len(watches):
             watches.task.cancel()
@@ -287,8 +304,14 @@ class _ClientStream:
         self._watchers: Final[dict[int, ClientWatcher]] = {}
         self._waiting: Final[dict[ClientWatcher, None]] = {}
         self._unsent: Final[list[bytes]] = []
-        """Responses that are not yet sent: one of progress, and at most one cancellation for each watcher."""
-        self._progress: asyncio.Task[None] | None = None
+        """At most one progress response, one cancellation for each watcher, and one response of events for
+        each stream of slow watchers."""
+        self.has_sent_all: Final = asyncio.Event()
+        self.has_sent_all.set()
+        self._has_unsent_progress = False
+        self._progress: set[asyncio.Task[bool]] = set()
+        self._sharing_again: asyncio.Task[None] | None = None
+        self._has_kept_up = True
         self._header: rpc_pb2.ResponseHeader | None = None
         self._next_id = 0
         self._is_waiting_for_client = False
@@ -300,21 +323,30 @@ class _ClientStream:
         elif kind == "cancel_request":
             await self._cancel(request.cancel_request.watch_id)
         elif kind == "progress_request":
-            asked = self._service.request_progress(self._token)
-            if asked is None:
+            asked = self._service.request_progress(self._watchers.values())
+            if not asked:
                 self._send_progress()
-            elif asked is not self._progress:
-                asked.add_done_callback(lambda _: self._send_progress())
+            elif asked != self._progress:
+                responses = asyncio.gather(*asked, return_exceptions=True)
+                responses.add_done_callback(lambda _: self._send_progress())
             self._progress = asked
 
     def offer(self, messages: list[bytes]) -> bool:
         """Send events to the client. Return False, and send nothing, if the client does not read."""
         return not self._unsent and self._call.write_batch(messages)
 
+    def send(self, messages: list[bytes]) -> None:
+        """Send responses now, or once the client has read. The caller must bound them (``has_sent_all``)."""
+        self._unsent.extend(messages)
+        self._resume()
+
     def wait(self, watcher: ClientWatcher) -> None:
-        """Pause a watcher until the client has read."""
+        """Pause a watcher until the client has read. It then continues as a slow one."""
+        watcher.is_slow = True
         self._waiting[watcher] = None
         self._wait_until_writable()
+        if self._sharing_again is None or self._sharing_again.done():
+            self._sharing_again = asyncio.get_running_loop().create_task(self._share_again())
 
     def ended(self, watcher: ClientWatcher, response: rpc_pb2.WatchResponse) -> None:
         """Tell the client that a watcher has ended at the members."""
@@ -335,8 +367,7 @@ class _ClientStream:
         )
         if not response.compact_revision:
             told.header.revision = min(response.header.revision, watcher.sent_revision)
-        self._unsent.append(told.SerializeToString())
-        self._resume()
+        self.send([told.SerializeToString()])
 
     def end_all(self, response: rpc_pb2.WatchResponse) -> None:
         """End all watchers, including the paused ones."""
@@ -346,6 +377,8 @@ class _ClientStream:
             self.ended(watcher, response)
 
     def close(self) -> None:
+        if self._sharing_again is not None:
+            self._sharing_again.cancel()
         for watcher in list(self._watchers.values()):
             self._service.remove(watcher)
             self._forget(watcher.id)
@@ -435,22 +468,46 @@ class _ClientStream:
         response.header.revision = watcher.sent_revision
         self._service.remove(watcher)
         self._waiting.pop(watcher, None)
-        await self._call.write(response.SerializeToString())
+        self.send([response.SerializeToString()])
+        await self.has_sent_all.wait()
+
+    async def _share_again(self) -> None:
+        """Share the slow watchers again once the client keeps up.
+
+        They need the member's progress for that, because the revision of their last event may be compacted.
+        """
+        while True:
+            self._has_kept_up = not self._is_waiting_for_client
+            await asyncio.sleep(PROXY_KEEPING_UP_SECONDS)
+            if not self._has_kept_up:
+                continue
+            asked = self._service.request_progress(self._slow_watchers())
+            responded = await asyncio.shield(asyncio.gather(*asked))  # requests of the client may share them
+            if all(responded) and self._has_kept_up:
+                for watcher in self._slow_watchers():
+                    self._service.share_again(watcher)
+                return
+
+    def _slow_watchers(self) -> list[ClientWatcher]:
+        return [watcher for watcher in self._watchers.values() if watcher.is_slow]
 
     def _send_progress(self) -> None:
         """Send the revision up to which all events have been delivered.
 
-        Sends nothing while a watch has not reached its start revision, or the client does not read.
+        Sends nothing while a watch has not reached its start revision, or the last progress is not sent.
         """
+        if self._has_unsent_progress:
+            return
         reached = {watcher: self._service.reached_revision(watcher) for watcher in self._watchers.values()}
-        if self._unsent or not reached or any(at < watcher.begins_later for watcher, at in reached.items()):
+        if not reached or any(at < watcher.begins_later for watcher, at in reached.items()):
             return
         response = rpc_pb2.WatchResponse(header=self._header, watch_id=INVALID_ID)
         response.header.revision = min(reached.values())
-        self._unsent.append(response.SerializeToString())
-        self._resume()
+        self._has_unsent_progress = True
+        self.send([response.SerializeToString()])
 
     def _wait_until_writable(self) -> None:
+        self._has_kept_up = False
         if not self._is_waiting_for_client:
             self._is_waiting_for_client = True
             self._call.when_writable(self._schedule_resume)
@@ -464,12 +521,15 @@ class _ClientStream:
         self._resume()
 
     def _resume(self) -> None:
-        """Send pending cancellations and restart waiting watchers after the client may have read."""
+        """Send pending responses and restart waiting watchers after the client may have read."""
         if self._unsent:
             if not self._call.write_batch(self._unsent):
+                self.has_sent_all.clear()
                 self._wait_until_writable()
                 return
             self._unsent.clear()
+            self._has_unsent_progress = False
+            self.has_sent_all.set()
         waiting = list(self._waiting)
         self._waiting.clear()
         for watcher in waiting:
