@@ -25,7 +25,6 @@ does not respond. Source of behaviour: etcd ``server/proxy/grpcproxy/watch.go``,
 """
 
 import asyncio
-from collections.abc import Iterable
 from typing import Final, final
 
 from kvorum.base.limits import ASSURED_WATCH_BYTES, MAX_REQUEST_ELEMENTS
@@ -150,10 +149,10 @@ class WatchProxy:
         """Return the revision up to which a broadcast has delivered an interval's events; 0 without one."""
         return self._broadcasts.next_revision(token, key, end) - 1
 
-    def request_progress(self, watchers: Iterable[ClientWatcher]) -> set[asyncio.Task[bool]]:
-        """Ask the member for progress on each stream that serves one of these watchers."""
-        keys = {watcher.broadcast.stream_key for watcher in watchers if watcher.broadcast is not None}
-        return {self._upstream_watches[key].request_progress() for key in keys}
+    def request_progress(self, token: str, slow_client: object = None) -> set[asyncio.Task[bool]]:
+        """Ask the member for the progress of a token's shared watches, or of a client's slow ones."""
+        streams = (self._upstream_watches.get((token, reserve, slow_client)) for reserve in (False, True))
+        return {watches.request_progress() for watches in streams if watches is not None}
 
     def reached_revision(self, watcher: ClientWatcher) -> int:
         """Return the revision up to which a watcher has all its events, according to its member."""
@@ -323,7 +322,8 @@ class _ClientStream:
         elif kind == "cancel_request":
             await self._cancel(request.cancel_request.watch_id)
         elif kind == "progress_request":
-            asked = self._service.request_progress(self._watchers.values())
+            asked = self._service.request_progress(self._token)
+            asked |= self._service.request_progress(self._token, self)
             if not asked:
                 self._send_progress()
             elif asked != self._progress:
@@ -481,15 +481,13 @@ class _ClientStream:
             await asyncio.sleep(PROXY_KEEPING_UP_SECONDS)
             if not self._has_kept_up:
                 continue
-            asked = self._service.request_progress(self._slow_watchers())
+            asked = self._service.request_progress(self._token, self)
             responded = await asyncio.shield(asyncio.gather(*asked))  # requests of the client may share them
             if all(responded) and self._has_kept_up:
-                for watcher in self._slow_watchers():
-                    self._service.share_again(watcher)
+                for watcher in self._watchers.values():
+                    if watcher.is_slow:
+                        self._service.share_again(watcher)
                 return
-
-    def _slow_watchers(self) -> list[ClientWatcher]:
-        return [watcher for watcher in self._watchers.values() if watcher.is_slow]
 
     def _send_progress(self) -> None:
         """Send the revision up to which all events have been delivered.
