@@ -25,9 +25,13 @@ def computed_kinds():
     return tasks | {f"archive-{work.value}" for work in Work} | set(states.PROBLEMS)
 
 
+def test_the_manual_has_the_problems_waits_and_procedures_that_members_print():
+    for path, fresh in PROBLEMS_SCRIPT["fresh_pages"]().items():
+        assert path.read_text() == fresh, "run scripts/pages/problems_doc.py"
+
+
 def test_each_kind_is_documented():
     text = page("docs/reference/problems.md")
-    assert PROBLEMS_SCRIPT["fresh_page"]() == text, "run scripts/pages/problems_doc.py"
     assert re.findall(r"^\| \**`([\w-]+)`", text, re.MULTILINE) == sorted(KINDS)
     assert PROBLEMS_SCRIPT["DETAILS"].keys() <= KINDS.keys()
 
