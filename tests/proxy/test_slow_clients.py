@@ -69,7 +69,11 @@ def test_the_member_does_not_send_a_backlog_again_and_again(
     with slow_stream(proxy) as watch:
         for key in keys:
             watch.create(key)
-        before, puts = metric(member.url, SENT), [op_put(key, value) for key in keys]
+        puts = [op_put(key, value) for key in keys]
+        for _ in range(2):  # it falls behind now, so the count omits the events that are then on their way
+            writer.txn(success=puts)
+        watch.events(2 * len(keys))
+        before = metric(member.url, SENT)
         written = [writer.txn(success=puts).header.revision for _ in range(15)]
         seen = defaultdict(list)
         for event in watch.events(len(written) * len(keys)):
