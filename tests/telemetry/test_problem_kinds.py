@@ -31,7 +31,7 @@ def test_the_manual_has_the_problems_waits_and_procedures_that_members_print():
 
 
 def test_each_kind_is_documented():
-    text = page("docs/reference/problems.md")
+    text = page("docs/reference/problems.md").partition("<!-- end of problems -->")[0]
     assert re.findall(r"^\| \**`([\w-]+)`", text, re.MULTILINE) == sorted(KINDS)
     assert PROBLEMS_SCRIPT["DETAILS"].keys() <= KINDS.keys()
 

@@ -12,13 +12,15 @@ from tests.system.docs.pages import ROOT, page
 UNITS = {"": 1, "s": 1, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "MB": 10**6}
 
 
-@pytest.mark.parametrize(("path", "least"), [("limits.md", 30), ("diagnostics.md", 10)])
+@pytest.mark.parametrize(
+    ("path", "least"), [("reference/limits.md", 30), ("operating/troubleshooting.md", 10)]
+)
 def test_the_limits_are_those_of_the_code(path, least):
     """A comment after a value names a limit of the core or of a feature, or a constant with its module."""
     known = dict(vars(limits))
     for file in ROOT.glob("src/kvorum/features/*/limits.py"):
         known |= runpy.run_path(str(file))
-    text = page(f"docs/reference/{path}")
+    text = page(f"docs/{path}").replace("<!-- retry -->", "")
     found = re.findall(r"(\d[\d,.]*) ?([A-Za-z]*)<!-- (\S+) -->", text)
     assert len(found) == len(re.findall(r"<!-- \S+ -->", text)) > least
     for number, unit, name in found:
