@@ -9,6 +9,7 @@ import shlex
 import subprocess
 import sys
 import urllib.request
+from functools import partial
 from pathlib import Path
 
 import grpc
@@ -37,10 +38,10 @@ class Operator:
         assert text in printed
         self.text = text
 
-    def type(self, beginning, at=None, **values):
+    def type(self, beginning, at=None, without="", **values):
         """Run the one command with that beginning, against the member ``at``. Returns its output."""
         (command,) = re.findall(rf"`({beginning}\b[^`]*)`", self.text)
-        words = [str(values.get(word, word)) for word in shlex.split(command)]
+        words = [str(values.get(word, word)) for word in shlex.split(command) if word != without]
         assert not [word for word in words if re.fullmatch("[A-Z_]+", word)]
         done = run([*words, *([f"--endpoints={at.url}"] if at else [])])
         assert done.returncode == 0, done.stderr
@@ -48,12 +49,20 @@ class Operator:
 
     def add(self, member, at):
         """Add a member whose directory is empty, with the settings that ``member add`` prints."""
-        printed = self.type("kvorumctl member add", at, NAME=member.name, URL=member.peer_url)
+        add = partial(self.type, "kvorumctl member add", at, NAME=member.name, URL=member.peer_url)
+        try:
+            printed, is_learner = add(), True
+        except AssertionError as refusal:
+            if "too many learner members" not in str(refusal):
+                raise
+            assert "'too many learner members', leave out --learner and the promotion" in self.text
+            printed, is_learner = add(without="--learner"), False
         settings = dict(re.findall(r'^ETCD_(\w+)="(.*)"$', printed, re.MULTILINE))
         member.initial_cluster = settings["INITIAL_CLUSTER"]
         member.initial_cluster_state = settings["INITIAL_CLUSTER_STATE"]
         member.start()
-        self.type("kvorumctl member promote", at, NEW_ID=printed.split()[1])
+        if is_learner:
+            self.type("kvorumctl member promote", at, NEW_ID=printed.split()[1])
 
 
 def move_away(*members):

@@ -160,6 +160,9 @@ def _check_spare(view: LeaderView, member: MemberInfo) -> None:
     running = {one.member_id for one in (own, *view.peers) if one.is_running and one.member_id in view.heard}
     running -= {one.member_id for one in view.peers if one.has_deleted_files}
     if len(staying & running) < majority(len(staying)):
-        raise JoinRefusedError(f"the cluster would lose its quorum without {member.name}")
+        down = ", ".join(one.name or hex_id(one.id) for one in own.members if one.id in staying - running)
+        raise JoinRefusedError(
+            f"the cluster would lose its quorum without {member.name}, while {down} is down"
+        )
     if not (view.is_verified or member.is_learner):
         raise UnverifiedError("it first verifies its own files, from which the member would get the data")
