@@ -14,7 +14,7 @@ import pytest
 from kvorum.advice.obstacles import Obstacle
 from kvorum.advice.remedies import RemedyKind as Do
 from kvorum.base import procedures
-from kvorum.features.archive.names import timelines_in
+from kvorum.features.archive.precautions import timelines_in
 from kvorum.features.archive.stores import open_store
 from tests.support import process
 from tests.support.cluster import Cluster
@@ -75,19 +75,20 @@ def damage_while_running(scene, member):
     return member
 
 
-def copy_elsewhere(scene, original):
+def copy_elsewhere(scene, original, *, is_known=True):
     """Return a process at a new address that has a copy of a stopped member's files."""
     copy = scene.newcomer([one for one in scene.cluster.members if one is not original], name=original.name)
     copy.flags = original.flags
     mount(copy, copy_of(original))
-    doubt(copy)
+    if is_known:
+        doubt(copy)
     return copy
 
 
 def forced_elsewhere(scene, original, others):
     """Return a survivor that was forced at a new address, which the others' flags list."""
     scene.cluster.kill_all()
-    survivor = copy_elsewhere(scene, original)
+    survivor = copy_elsewhere(scene, original, is_known=False)
     scene.lose(original)
     for member in others:
         member.initial_cluster = survivor.initial_cluster
@@ -158,6 +159,8 @@ def a_survivor_runs_etcd(scene):
     scene.lose(*gone)
     advised = yield kvorum
     best = advised.newest_of([kvorum, etcd])
+    if best is kvorum:  # its cluster gets a version that this etcd cannot join
+        etcd.program = process.kvorum()
     advised.follow(procedures.force_new_cluster(best.name)).force(best)
 
 
@@ -191,6 +194,7 @@ def no_log_is_left(scene):
     damaged.stop()
     scene.lose(gone)
     shutil.rmtree(damaged.data_dir / "member" / "wal")
+    shutil.rmtree(damaged.data_dir / "member" / "snap")
     (yield damaged.start(wait=False)).restore()
 
 
@@ -249,8 +253,8 @@ def a_disk_is_lost(scene):
 
 @cell(Obstacle.SECOND_WITHOUT_FILES)
 def a_second_disk_is_lost(scene):
-    first, second, third = scene.form(3, ONLY_REPAIR)
-    ids = wait_voters(scene.cluster, third, 3)
+    first, second, third, _ = scene.form(4, ONLY_REPAIR)  # doctor objects if a majority is replaced
+    ids = wait_voters(scene.cluster, third, 4)
     wipe(first)
     wait_replaced(scene.cluster, first.start(wait=False), ids)
     wipe(second)
@@ -491,7 +495,7 @@ def a_restored_member_is_damaged_before_it_has_served(scene):
 
 @cell(Obstacle.REMOVED)
 def the_members_that_have_stayed_are_lost(scene):
-    removed, gone = scene.form(2)
+    removed, gone = scene.form(2, ONLY_REPAIR)
     scene.cluster.lead(removed)
     scene.cluster.client(removed).member_remove(scene.cluster.id_of(removed))
     removed.wait_exit(60)
@@ -517,7 +521,8 @@ def a_member_was_forced_by_mistake(scene):
     for member in others:
         member.start(wait=False)
     advised.member = forced
-    advised.follow(procedures.choose_history()).choose(others[0].wait_ready() or others[0])
+    others[0].wait_ready()
+    advised.follow(procedures.choose_history()).choose(others[0])
 
 
 @cell(Obstacle.REMOVED_BEFORE_RESTORE)

@@ -63,7 +63,8 @@ class Scene:
     def lose(self, *members):
         """Destroy hosts."""
         for member in members:
-            member.kill()
+            if member.running:
+                member.kill()
             shutil.rmtree(member.data_dir, ignore_errors=True)
             self.cluster.members.remove(member)
             self.cluster.gone.append(member)
@@ -193,12 +194,12 @@ class Advised(Operator):
 
     def follow(self, text):
         """Turn to a procedure that the text only names."""
-        self.says(text.removeprefix("Procedure ").split()[0])
+        self.says(text.removeprefix("Procedure ").split()[0].rstrip(":"))
         self.text = text
         return self
 
     def repair(self):
-        (damaged,), out = self.named, self.scene.directory / "repaired"
+        damaged, out = self.member, self.scene.directory / "repaired"
         self.says(procedures.repair_files(damaged.name, has_peers=True))
         others = [one for one in self.cluster.members if one is not damaged]
         damaged.stop()
