@@ -5,7 +5,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple, final
+from typing import Final, NamedTuple, Self, final
 
 from kvorum.client import AsyncClient, EtcdError, ListedMember, Status
 from kvorum.client.address import Address, parse_address
@@ -18,8 +18,32 @@ _TLS_ERROR: Final = re.compile(r"[ _]certificate\b(?![-.:]\w)")
 ALARM: Final = re.compile(r"(?:memberID:(\d{1,20})\s+)?alarm:(NOSPACE|CORRUPT)")
 """An alarm among the errors of a status. The call that lists alarms would add an entry to the Raft log."""
 _NO_CERTIFICATE: Final = "the console needs certificates to ask it; use kvorum console --cacert --cert --key"
-_NO_URL: Final = "it advertises no URL that the console can use"
 _UNLISTED: Final = "a learner does not list the other members; add the endpoint of a voting member"
+
+
+@final
+class Failure(str):
+    """Why a member gives no status, in the console's words, and what code needs to know about that."""
+
+    __slots__ = ("is_barred", "is_displaced", "plain")
+    plain: str
+    """Words that also fit outside the console."""
+    is_barred: bool
+    """Whether the console's own settings cause it, so that the member may be healthy."""
+    is_displaced: bool
+    """Whether another member responds at its address."""
+
+    def __new__(
+        cls, text: str, plain: str = "", *, is_barred: bool = False, is_displaced: bool = False
+    ) -> Self:
+        failure = super().__new__(cls, text)
+        failure.plain, failure.is_barred, failure.is_displaced = plain or text, is_barred, is_displaced
+        return failure
+
+
+_NO_URL: Final = Failure(
+    "it advertises no URL that the console can use", "it advertises no usable URL", is_barred=True
+)
 
 
 @final
@@ -146,13 +170,17 @@ async def _ask(client: AsyncClient, endpoint: str) -> Status | str:
 
 def problem_of(error: EtcdError) -> str:
     """Return the text for the failure of a call to one member."""
-    summary = _NO_CERTIFICATE if _TLS_ERROR.search(error.message) else "it does not respond"
-    return error.message.replace("no member responds", summary)
+    before, is_silent, details = error.message.partition("no member responds")
+    if is_silent and _TLS_ERROR.search(details):
+        return Failure(
+            f"{before}{_NO_CERTIFICATE}{details}", f"{before}TLS fails{details}", is_barred=not before
+        )
+    return f"{before}it does not respond{details}" if is_silent else error.message
 
 
 def is_barred(problem: str) -> bool:
     """Return whether the console's own settings cause a problem, so that the member may be healthy."""
-    return problem.startswith((_NO_CERTIFICATE, _NO_URL))
+    return isinstance(problem, Failure) and problem.is_barred
 
 
 def is_denied(problem: str) -> bool:
@@ -162,7 +190,12 @@ def is_denied(problem: str) -> bool:
 
 def without_advice(problem: str) -> str:
     """Return a problem in words that also fit outside the console."""
-    return problem.replace(_NO_CERTIFICATE, "TLS fails").replace(_NO_URL, "it advertises no usable URL")
+    return problem.plain if isinstance(problem, Failure) else problem
+
+
+def is_displaced(problem: str) -> bool:
+    """Return whether another member responds at a member's address."""
+    return isinstance(problem, Failure) and problem.is_displaced
 
 
 async def _find(
@@ -175,7 +208,7 @@ async def _find(
         answer = answers[address]
         if isinstance(answer, Status) and (answer.cluster_id, answer.member_id) == (cluster_id, member.id):
             return LocatedMember(member, address.endpoint, answer)
-    problems = []
+    problems, has_other = [], False
     for url in member.client_urls[: limits.CLIENT_URLS]:
         with suppress(ValueError):  # the client does not support this URL
             address = parse_address(url)
@@ -184,14 +217,19 @@ async def _find(
             answer = answers.get(address) or await _ask(client, url)
             if isinstance(answer, str):
                 problems.append(answer)
-            elif cluster_id not in (None, answer.cluster_id):
+                continue
+            if cluster_id not in (None, answer.cluster_id):
                 problems.append(f"another member responds at {url}, which belongs to another cluster")
             elif answer.member_id != member.id:
                 problems.append(f"another member responds at {url}")
             else:
                 return LocatedMember(member, address.endpoint, answer)
-    without_url = _NO_URL if member.client_urls else "it has not started yet"
-    return LocatedMember(member, problem="; ".join(problems) or without_url)
+            has_other = True
+    if not problems:
+        return LocatedMember(member, problem=_NO_URL if member.client_urls else "it has not started yet")
+    text, plain = "; ".join(problems), "; ".join(map(without_advice, problems))
+    problem = Failure(text, plain, is_barred=is_barred(problems[0]), is_displaced=has_other)
+    return LocatedMember(member, problem=problem)
 
 
 def is_among(endpoint: str, urls: Iterable[str]) -> bool:

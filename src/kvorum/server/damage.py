@@ -3,6 +3,7 @@
 from typing import Final, final
 
 from kvorum.server.integrity import Cause, Integrity
+from kvorum.storage.damage import without_remedy
 from kvorum.telemetry.problems import Problems
 
 
@@ -17,7 +18,8 @@ class Damage:
     def __init__(self, problems: Problems, integrity: Integrity) -> None:
         self._integrity: Final = integrity
         self._problems: Final = problems
-        self._by_source: Final[dict[str, str]] = {}
+        self._by_source: Final[dict[str, tuple[str, str]]] = {}
+        """Each finding with and without its remedy."""
         self._deletion = ""
         self.cause = ""
         """The first finding that still holds, or an empty text."""
@@ -27,7 +29,13 @@ class Damage:
     @property
     def causes(self) -> list[str]:
         """One finding of each source."""
-        return list(dict.fromkeys(filter(None, (self._deletion, *self._by_source.values()))))
+        found = (text for text, _ in self._by_source.values())
+        return list(dict.fromkeys(filter(None, (self._deletion, *found))))
+
+    @property
+    def finding(self) -> str:
+        """``cause`` without any remedy."""
+        return dict(self._by_source.values()).get(self.cause, self.cause)
 
     def found(self, cause: object, *, source: str = "") -> None:
         """Record a finding, whose text names the file. Only the thread of the event loop may call it.
@@ -37,7 +45,7 @@ class Damage:
         """
         self.found_total += 1
         if source or source not in self._by_source:
-            self._by_source[source] = str(cause)
+            self._by_source[source] = str(cause), without_remedy(cause)
         self._report()
 
     def clear(self, source: str) -> None:

@@ -21,7 +21,26 @@ _BAD_SECTOR: Final = (errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.
 """The disk's error, and those of file systems whose own checksums or structures are wrong."""
 
 
-class DamageError(Exception):
+class AdvisedError(Exception):
+    """An error whose text ends with a remedy, for which a caller that knows more can give another."""
+
+    remedy = REMEDY
+
+    @property
+    def finding(self) -> str:
+        """The text without the remedy."""
+        return str(self.args[0])
+
+    def __str__(self) -> str:
+        return "; ".join(filter(None, (self.finding, self.remedy)))
+
+
+def without_remedy(error: object) -> str:
+    """Return what an error says is wrong."""
+    return error.finding if isinstance(error, AdvisedError) else str(error)
+
+
+class DamageError(AdvisedError):
     """A file is damaged. The text names the file, the fault and the remedy."""
 
 
@@ -33,8 +52,11 @@ def is_bad_sector(error: OSError) -> bool:
 class UnreadableFileError(OSError, DamageError):
     """The disk cannot read a segment of the log or a ``.snap`` file."""
 
-    def __str__(self) -> str:
-        return f"the disk cannot read {self.filename} ({self.strerror}); {REMEDY}"
+    __str__ = AdvisedError.__str__
+
+    @property
+    def finding(self) -> str:
+        return f"the disk cannot read {self.filename} ({self.strerror})"
 
 
 @contextmanager

@@ -143,7 +143,7 @@ EXAMPLES = [
     example("or hears one", "REPLACING Wait", starts("c", "damaged"), runs("a"), knows_peers=False),
     example("or misses one", "REPLACING Wait", starts("c", "damaged"), silent="a", knows_peers=False),
     *(example(f"an exit has one remedy, {number}", "ENDED Exit", starts("c", "damaged", admits=False),
-              fault=fault, says=f"cause=.{re.escape(fault)}.\\)$")
+              fault="bad", remedy=fault, says=f"cause=.bad; {re.escape(fault)}.\\)$")
       for number, fault in enumerate((REMEDY, RESTORE_REMEDY))),
 
     # The requests of a running member.

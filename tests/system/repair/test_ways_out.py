@@ -195,6 +195,7 @@ def no_log_is_left(scene):
     scene.lose(gone)
     shutil.rmtree(damaged.data_dir / "member" / "wal")
     shutil.rmtree(damaged.data_dir / "member" / "snap")
+    (damaged.data_dir / "member" / "history").unlink()
     (yield damaged.start(wait=False)).restore()
 
 

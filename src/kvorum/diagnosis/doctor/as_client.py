@@ -11,7 +11,7 @@ from kvorum.client.transport.session import MORE_FIELDS, path_of
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.observe import AtAddress, Sign, observe
 from kvorum.diagnosis.doctor.reach import usable_addresses
-from kvorum.diagnosis.members import LocatedMember, is_among
+from kvorum.diagnosis.members import LocatedMember, is_among, is_displaced
 from kvorum.errors import ERR_INVALID_AUTH_TOKEN
 
 
@@ -43,7 +43,7 @@ async def try_advertised(
         observe(addresses[0], tls) if addresses else asyncio.sleep(0),
         observe(peers[0], tls, is_peer=True) if peers else asyncio.sleep(0),
     )
-    if seen and (seen.member_id not in (0, member.id) or "another member responds" in found.problem):
+    if seen and (seen.member_id not in (0, member.id) or is_displaced(found.problem)):
         seen = AtAddress(Sign.OTHER, "another member responds")
     elif seen and seen.sign is Sign.SILENT and as_peer and as_peer.sign is Sign.EXPIRED:
         seen = AtAddress(Sign.EXPIRED, f"{seen.detail}, and at its peer URL: {as_peer.detail}")

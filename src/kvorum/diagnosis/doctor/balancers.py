@@ -16,7 +16,7 @@ from kvorum.diagnosis.doctor import probes
 from kvorum.diagnosis.doctor.probes import EndpointProbe, ProbeResults
 from kvorum.diagnosis.members import is_among
 
-SOME_CONNECTIONS: Final = "some connections are served, but not all"
+_SOME_CONNECTIONS: Final = "some connections are served, but not all"
 BEHIND_BALANCER: Final = "New connections to the same endpoint reach members with different histories."
 
 
@@ -34,14 +34,14 @@ async def look_behind(
             await asyncio.sleep(limits.CONFIRM_CONFLICT_SECONDS)
             samples = await _sample(client, probe.endpoint, tls)
         if failed := next((sample for sample in samples if sample.problem), None):
-            probe.problem = f"{SOME_CONNECTIONS}: {failed.problem}"
+            probe.problem, probe.is_partial = f"{_SOME_CONNECTIONS}: {failed.problem}", True
         return _contradict(samples)
 
     if found.conflict:
         return found
     splits = await asyncio.gather(*map(is_split, filter(_may_be_balancer, found.probes)))
-    problem = f"{SOME_CONNECTIONS}: the others reach a learner"
-    mixed = [EndpointProbe(at, problem) for at in learners if await _mixes_roles(client, at)]
+    problem = f"{_SOME_CONNECTIONS}: the others reach a learner"
+    mixed = [EndpointProbe(at, problem, is_partial=True) for at in learners if await _mixes_roles(client, at)]
     return found._replace(probes=[*found.probes, *mixed], conflict=BEHIND_BALANCER if any(splits) else "")
 
 

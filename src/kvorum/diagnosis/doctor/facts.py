@@ -179,7 +179,7 @@ async def gather(
         silent, seen = await asyncio.gather(_observe_all(endpoints, tls), sightings((), endpoints, tls))
         if not (deleted := _without_files(silent)) and not is_silent:
             raise
-        problem = without_advice(error.message)
+        problem = error.message
         return Facts(time.time(), (), own, problem, Reach(), given, seen, ProbeResults(), silent, deleted)
     located = [one for one in located if one.member.id]
     committed = max((one.status.raft_index for one in located if one.status), default=0)

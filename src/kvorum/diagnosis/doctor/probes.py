@@ -57,6 +57,8 @@ class EndpointProbe:
     """Each is a member ID with a number that tells two processes apart. etcd reports only the second."""
     is_restricted: bool = False
     """Whether the caller is known to lack the root role."""
+    is_partial: bool = False
+    """Whether only some connections have the ``problem``, as behind a load balancer."""
     auth_revision: int = 0
     """0 if it is not known."""
     data_hash: DataHash | None = None

@@ -8,7 +8,7 @@ from typing import Final
 
 from kvorum.advice.findings import Finding
 from kvorum.base.procedures import choose_history
-from kvorum.diagnosis.doctor.balancers import BEHIND_BALANCER, SOME_CONNECTIONS
+from kvorum.diagnosis.doctor.balancers import BEHIND_BALANCER
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import backup_command, keys_text, name_at, name_of, observed_at
 from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, EndpointProbe
@@ -74,11 +74,11 @@ def read_findings(facts: Facts, shell: Shell) -> Iterator[Finding]:
     """Yield a finding for each endpoint that serves no read, and for each check that has failed."""
     for probe in (probe for probe in facts.probed.probes if probe.problem):
         at, problem = probe.endpoint, probe.problem.rstrip(".")
-        name = "" if problem.startswith(SOME_CONNECTIONS) else name_at(facts, at).removeprefix(at)
+        name = "" if probe.is_partial else name_at(facts, at).removeprefix(at)
         advice, commands = _LOOK, [shell.ctl("endpoint", "health", endpoint=at)]
         if is_denied(problem):
             advice, commands = "The cluster requires authentication, so run doctor again with --user.", []
-        elif problem.startswith(SOME_CONNECTIONS):
+        elif probe.is_partial:
             advice, commands = "Check the load balancer's health checks. It must use only ready voters.", []
         summary, evidence = f"Reads fail at {name or at}: {problem}", f"Two attempts were made at {at}."
         yield Finding("action", "read", name, summary, evidence, advice, commands)

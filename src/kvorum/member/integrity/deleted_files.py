@@ -85,7 +85,9 @@ class DeletedFiles:
         if paths:
             cause = self._stop_work(paths)
             if self._is_dispensable():
-                self._fail(DamageError(f"{cause}. {_DISPENSABLE} {replace_member(self._config.name)}"))
+                error = DamageError(f"{cause}. {_DISPENSABLE} {replace_member(self._config.name)}")
+                error.remedy = ""
+                self._fail(error)
         else:
             self._resume()
 

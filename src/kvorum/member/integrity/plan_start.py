@@ -44,7 +44,6 @@ from kvorum.member.integrity.states import (
     become,
 )
 from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus
-from kvorum.storage.damage import REMEDY, RESTORE_REMEDY
 
 SUCCESSOR_AGE: Final = 5.0
 """Election timeouts for which a former leader waits for an election without it."""
@@ -236,8 +235,7 @@ def _replace(state: DataState, seen: Observation, evidence: Evidence) -> Decisio
 
 
 def _give_up(seen: Observation) -> Decision:
-    has_remedy = REMEDY in seen.fault or RESTORE_REMEDY in seen.fault
-    return become(DataState.ENDED, Exit(seen.fault if has_remedy else f"{seen.fault}; {REMEDY}"))
+    return become(DataState.ENDED, Exit(f"{seen.fault}; {seen.remedy}"))
 
 
 def at_limit(seen: Observation) -> Wait:

@@ -44,7 +44,9 @@ WAITING_PAUSE: Final = 0.5
 
 
 class RetiredError(DamageError):
-    """The member must not continue as it is."""
+    """The member must not continue as it is. The planner's text has the remedy, if there is one."""
+
+    remedy = ""
 
 
 @final

@@ -21,7 +21,7 @@ from kvorum.member.start import joining
 from kvorum.member.start.bootstrap import BootstrapError, JoinedCluster, OpenedFiles
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime import failpoint
-from kvorum.storage.damage import DamageError
+from kvorum.storage.damage import REMEDY, DamageError
 from kvorum.storage.mvcc.revision import MAX_MAIN
 from kvorum.telemetry.logging import Logger, hex_id
 
@@ -52,6 +52,7 @@ class _Attempt:
     listing: object = None
     changed_at: float | None = None
     """When the listing was last found to be different."""
+    remedy: str = REMEDY
     responses: dict[str, PeerStatus] = field(default_factory=dict)
     """While the member is empty, the last response from each address."""
 
@@ -151,6 +152,7 @@ class StartCheck:
             knows_peers=bool(checks.contacts()) or len(own.members) > 1,
             has_missing_files=attempt.has_missing_files,
             is_confirmed_new=not own.member_id and self._records.is_confirmed_new,
+            remedy=attempt.remedy,
             replaced_id=self._replaced_id,
             listed_urls=joining.listed_peer_urls(config),
             derived_id=attempt.derived_id,
@@ -255,7 +257,8 @@ class StartCheck:
                 await self._open()
                 condition = records.condition(read.status.log_end)
             except DamageError as error:
-                condition = FileCondition(FileState.DAMAGED, str(error))
+                condition = FileCondition(FileState.DAMAGED, error.finding)
+                attempt.remedy = error.remedy
         if condition.files in (FileState.DAMAGED, FileState.GIVEN_UP):
             read.status = inspection.describe_remains(read.status, checks.config, records)
         if (saved := records.history()).member_id:

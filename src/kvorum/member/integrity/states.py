@@ -10,6 +10,7 @@ from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.integrity import status
 from kvorum.member.integrity.status import FileState, PeerStatus
 from kvorum.server.integrity import TABLE, Cause
+from kvorum.storage.damage import REMEDY
 
 JOIN: Final = "join"
 REPAIR: Final = "repair"
@@ -143,6 +144,8 @@ class Observation:
     directory: Directory = Directory.SAME
     fault: str = ""
     """What is wrong with its files."""
+    remedy: str = REMEDY
+    """What to do about that if the member exits."""
     has_missing_files: bool = False
     """Whether its log or its database is missing, as with a wrong directory or without a volume."""
     is_confirmed_new: bool = False

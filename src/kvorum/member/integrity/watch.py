@@ -23,7 +23,7 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest
 from kvorum.runtime.tasks import Tasks
 from kvorum.server.driver import Driver
-from kvorum.storage.damage import DamageError
+from kvorum.storage.damage import DamageError, without_remedy
 from kvorum.storage.own_directory import is_caused_by_replacement
 from kvorum.telemetry.problem_kinds import JOIN_AS_LEARNER, JOIN_WITHOUT_LEADER, KINDS
 
@@ -102,7 +102,7 @@ class Watch:
             return
         decision = planner.after_failure(
             checks.state,
-            str(error),
+            without_remedy(error),
             is_replaced=is_caused_by_replacement(error) or checks.records.is_replaced(),
             is_damage=isinstance(error, DamageError),
             may_repair=checks.config.auto_repair and bool(parts.cluster.others()),
@@ -210,7 +210,7 @@ class Watch:
         seen, told_at = checks.observe(own, responses, directory), checks.told_removed_at
         return replace(
             seen,
-            fault=self._node.damage.cause or seen.fault,
+            fault=self._node.damage.finding or seen.fault,
             floor=checks.started.floor,
             has_lost_entries=self._has_lost_entries(),
             told_removed=None if told_at is None else checks.age(told_at),

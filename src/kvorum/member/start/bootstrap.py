@@ -37,7 +37,7 @@ from kvorum.runtime import failpoint
 from kvorum.runtime.memory import MemoryBudget
 from kvorum.server.checks.log_check import OTHER_CLUSTER, find_mismatch
 from kvorum.server.checks.log_note import LogNote, place_of, read_note, update_note
-from kvorum.storage.damage import REMEDY, RESTORE_REMEDY, DamageError
+from kvorum.storage.damage import RESTORE_REMEDY, DamageError, without_remedy
 from kvorum.storage.mvcc.lmdb.files import check_format
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import Sync, skip_sync, sync_data
@@ -70,9 +70,6 @@ class BootstrapError(Exception):
 class LostFilesError(BootstrapError, DamageError):
     """The member's files do not fit together, because one of them is lost, shortened or outdated."""
 
-    def __init__(self, fault: str) -> None:
-        super().__init__(f"{_without_remedy(fault)}; {REMEDY}")
-
 
 class OnlySnapshotsError(BootstrapError, DamageError):
     """Only ``.snap`` files are left. They have no keys, but show that the member had some."""
@@ -80,8 +77,10 @@ class OnlySnapshotsError(BootstrapError, DamageError):
     def __init__(self, config: Config) -> None:
         super().__init__(
             f"the database {config.database_path} and the log in {config.wal_path} are missing, but .snap"
-            f" files show that the member had data; {RESTORE_REMEDY} Otherwise delete {config.member_path}"
-            " to start empty, which loses that data"
+            f" files show that the member had data"
+        )
+        self.remedy = (
+            f"{RESTORE_REMEDY} Otherwise delete {config.member_path} to start empty, which loses that data"
         )
 
 
@@ -89,10 +88,6 @@ def has_snapshots(config: Config, disk: Disk) -> bool:
     """Return whether a data directory has ``.snap`` files, even broken ones. Raises OSError."""
     folder = str(config.snap_path)
     return disk.exists(folder) and any(name.endswith((".snap", ".snap.broken")) for name in disk.list(folder))
-
-
-def _without_remedy(fault: str) -> str:
-    return fault.removesuffix(f"; {REMEDY}")
 
 
 def _compacted(
@@ -264,10 +259,10 @@ class Bootstrap:
     def _explain(self, misfit: Exception) -> BootstrapError:
         """Call files that do not fit together damaged, unless ``--wal-dir`` may name the wrong log."""
         config, noted = self._config, self._note.place
-        fault = f"{config.wal_path}: {misfit}" if isinstance(misfit, LogLostError) else str(misfit)
+        fault = f"{config.wal_path}: {misfit}" if isinstance(misfit, LogLostError) else without_remedy(misfit)
         if noted == self._place or not (noted or (config.wal_dir and exists(config.database_path))):
             return LostFilesError(fault)
-        return BootstrapError(f"{_without_remedy(fault)}; {self._advice_on_wal_dir()}")
+        return BootstrapError(f"{fault}; {self._advice_on_wal_dir()}")
 
     def _advice_on_wal_dir(self) -> str:
         last = f" (the last start used {self._note.place})" if self._note.place else ""

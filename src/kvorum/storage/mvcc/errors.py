@@ -32,8 +32,9 @@ class DamagedDatabaseError(BackendError, DamageError, EtcdError):
         self.path: Final = path
         self.fault: Final = fault
 
-    def __str__(self) -> str:
-        return f"the database {self.path} is damaged: {self.fault}; {REMEDY}"
+    @property
+    def finding(self) -> str:
+        return f"the database {self.path} is damaged: {self.fault}"
 
 
 def fault_in(text: str) -> str:

@@ -28,7 +28,7 @@ from typing import Final
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.presence import exists
 from kvorum.runtime.system.file_sync import sync_path
-from kvorum.storage.damage import REMEDY, DamageError
+from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.backend import CONSISTENT_INDEX
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
@@ -80,12 +80,12 @@ def finish_install(directory: str, database: str, snapshot_index: int) -> bool:
             raise InterruptedInstallError(
                 "failed to find database snapshot file (snap: snapshot file doesn't exist):"
                 f" the log begins after the snapshot at index {snapshot_index}, the database {database} is"
-                f" older and {path} is not there; {REMEDY}"
+                f" older and {path} is not there"
             )
         found = _index_of(path)
         if found != snapshot_index:
             raise InterruptedInstallError(
-                f"{path} is at index {found}, not at {snapshot_index} as its name says; {REMEDY}"
+                f"{path} is at index {found}, not at {snapshot_index} as its name says"
             )
         os.rename(path, database)
         sync_path(directory)

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from kvorum.storage.damage import REMEDY, DamageError
+from kvorum.storage.damage import AdvisedError, DamageError
 
 
 class WalError(Exception):
@@ -15,6 +15,10 @@ class WalExistsError(WalError):
 
 class WalNotFoundError(WalError):
     """No segment has the requested index, or a segment is missing in between (etcd ``ErrFileNotFound``)."""
+
+
+class MissingStartError(WalNotFoundError, AdvisedError):
+    """No segment reaches back to the requested index. That is no damage if the log was purged since."""
 
 
 class MissingSegmentError(WalNotFoundError, DamageError):
@@ -36,7 +40,7 @@ class CorruptWalError(WalError, DamageError):
     """
 
     def __init__(self, path: str, offset: int, reason: str) -> None:
-        super().__init__(f"wal: {reason} in {path} at byte offset {offset}; {REMEDY}")
+        super().__init__(f"wal: {reason} in {path} at byte offset {offset}")
         self.path: Final = path
         self.offset: Final = offset
         self.reason: Final = reason

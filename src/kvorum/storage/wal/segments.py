@@ -18,10 +18,10 @@ from typing import Final, final
 from crc32c import crc32c
 
 from kvorum.runtime import failpoint
-from kvorum.storage.damage import REMEDY, reading
+from kvorum.storage.damage import reading
 from kvorum.storage.wal.content import SegmentContent
 from kvorum.storage.wal.disk import Disk, OsDisk
-from kvorum.storage.wal.errors import MissingSegmentError, WalLockedError, WalNotFoundError
+from kvorum.storage.wal.errors import MissingSegmentError, MissingStartError, WalLockedError, WalNotFoundError
 
 _LOGGER: Final = logging.getLogger(__name__)
 _NUMBERS: Final = r"([0-9a-f]{16})-([0-9a-f]{16})"
@@ -89,16 +89,14 @@ def select_segments(disk: Disk, directory: str, index: int | None) -> list[Segme
     segments = list_segments(disk, directory)
     first = 0 if index is None else _last_at_or_before(segments, index)
     if first < 0:
-        raise WalNotFoundError(
+        raise MissingStartError(
             f"wal: no segment in {directory} reaches back to index {index}, the first is {segments[0].path}; "
-            f"older segments, or a newer .snap file, are missing; {REMEDY}"
+            f"older segments, or a newer .snap file, are missing"
         )
     segments = segments[first:]
     for before, after in itertools.pairwise(segments):
         if after.sequence != before.sequence + 1:
-            raise MissingSegmentError(
-                f"wal: a segment is missing between {before.path} and {after.path}; {REMEDY}"
-            )
+            raise MissingSegmentError(f"wal: a segment is missing between {before.path} and {after.path}")
     return segments
 
 

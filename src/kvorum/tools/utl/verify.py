@@ -15,7 +15,7 @@ from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import SnapshotMetadata
 from kvorum.server.checks.log_check import find_mismatch
 from kvorum.server.checks.table_check import check_tables
-from kvorum.storage.damage import REMEDY
+from kvorum.storage.damage import REMEDY, without_remedy
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError
 from kvorum.storage.mvcc.maintenance.check import Report, check_database
 from kvorum.storage.mvcc.store import Store
@@ -109,7 +109,7 @@ def _log(data: DataDir, findings: list[Finding]) -> LogScan | None:
     except CorruptWalError as error:
         findings.append(_in_segment(error))
     except WalError as error:
-        findings.append(Finding(folder, _problem(error), REMEDY))
+        findings.append(Finding(folder, without_remedy(error), REMEDY))
     except PermissionError:
         raise
     except OSError as error:
@@ -123,10 +123,6 @@ def _in_segment(error: CorruptWalError) -> Finding:
     return Finding(error.path, f"{error.reason} at byte offset {error.offset}", REMEDY)
 
 
-def _problem(error: Exception) -> str:
-    return str(error).removesuffix(f"; {REMEDY}")
-
-
 def _snapshots(data: DataDir, names: list[str]) -> Iterator[Finding]:
     for name in names:
         path = str(data.snap / name)
@@ -135,7 +131,7 @@ def _snapshots(data: DataDir, names: list[str]) -> Iterator[Finding]:
         except PermissionError:
             raise
         except (SnapFileError, OSError) as error:
-            yield Finding(path, _problem(error), SNAP_REMEDY)
+            yield Finding(path, without_remedy(error), SNAP_REMEDY)
             continue
         if snap_name(metadata.term, metadata.index) != name:
             yield Finding(path, "its content is another snapshot than its name says", SNAP_REMEDY)
@@ -157,7 +153,7 @@ def _together(data: DataDir, scan: LogScan, store: Store) -> Iterator[Finding]:
         yield _in_segment(error)
         return
     except WalError as error:
-        yield Finding(str(data.wal), _problem(error), TOGETHER_REMEDY)
+        yield Finding(str(data.wal), without_remedy(error), TOGETHER_REMEDY)
         return
     if mismatch := find_mismatch(store, Metadata.FromString(metadata).NodeID, start, entries):
         yield Finding(str(data.database), mismatch, TOGETHER_REMEDY)
