@@ -12,6 +12,8 @@ from tests.support.client import Client
 from tests.support.inside import running_inside
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.portable
+
 
 def table(rows, most_rows=100_000):
     """Revision n is made in the second before n * 1000 ms."""
