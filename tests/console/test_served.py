@@ -40,7 +40,7 @@ def status(console: ServedConsole, path: str, headers: dict[str, str] = BROWSER)
 
 def console_processes(parent: int) -> list[psutil.Process]:
     children = (child.as_dict(["pid", "cmdline"]) for child in psutil.Process(parent).children())
-    return [psutil.Process(one["pid"]) for one in children if "console_process" in str(one["cmdline"])]
+    return [psutil.Process(one["pid"]) for one in children if "console.process" in str(one["cmdline"])]
 
 
 def folder_of(child: psutil.Process) -> Path:

@@ -36,9 +36,10 @@ def folders(parent: Path) -> set[str]:
 
 def test_the_map_leads_to_files_that_exist() -> None:
     missing = []
+    assert rows("map")
     for feature, code, tests in rows("map"):
         missing += [(feature, name) for name in paths(code) if not exists(name, SOURCE, ROOT)]
-        missing += [(feature, name) for name in paths(tests) if not exists(name, ROOT / "tests")]
+        missing += [(feature, name) for name in paths(tests) if not exists(name, ROOT / "tests/system")]
     assert not missing
 
 
@@ -46,14 +47,12 @@ def exists(name: str, *parents: Path) -> bool:
     return any((parent / name).exists() for parent in parents)
 
 
-def test_the_map_shows_every_package_and_every_test_folder() -> None:
-    """Add a row when a package or a test folder is new."""
-    table = rows("map")
-    code = {name.split("/")[0] for _, cell, _ in table for name in paths(cell) if "/" in name}
-    tests = {name.split("/")[0] for _, _, cell in table for name in paths(cell) if "/" in name}
-    helpers = {"support"}
-    assert folders(SOURCE) <= code
-    assert folders(ROOT / "tests") - helpers <= tests
+def test_every_package_and_every_test_folder_is_explained() -> None:
+    described = set(paths(page("ARCHITECTURE.md")))
+    features = {f"features/{name}" for name in folders(SOURCE / "features")}
+    assert {f"{name}/" for name in folders(SOURCE) | features} <= described
+    assert [name for name in folders(ROOT / "tests") - folders(SOURCE) if f"`tests/{name}" not in PAGE] == []
+    assert folders(ROOT / "tests/features") == folders(SOURCE / "features")
 
 
 def test_other_paths_exist() -> None:
