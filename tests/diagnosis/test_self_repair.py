@@ -4,6 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from kvorum.advice.choice import Report, Situation, advise
+from kvorum.advice.messages import wait_message
+from kvorum.advice.obstacles import Obstacle
 from kvorum.base.procedures import force_new_cluster
 from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import Facts
@@ -189,3 +192,35 @@ def test_different_flags_are_a_finding():
     (found,) = findings([running(1), running(2, {"auto_join": False}), running(3, {"auto_repair": False})])
     assert found.kind == "flags"
     assert found.cause == "m1: --auto-join --auto-repair. m2: --auto-repair. m3: --auto-join."
+
+
+def emptied(*, has_data):
+    """Return an empty member that is cut off, and so names a survivor. Release 0.4.0 sends only words."""
+    reports = [Report("m2", 3, 9, is_damaged=False, is_voter=True)]
+    why = advise(Situation(Obstacle.NO_QUORUM, "m3", reports=reports, absent=["m1"], lacks_files=True))
+    wait = wait_message(why) if has_data else None
+    problem = CurrentProblem(kind="emptied", is_urgent=True, advice=why.advice, wait=wait)
+    return blank(3, advice=why.advice, survivor="m2", problems=[problem], wait=wait)
+
+
+def test_beside_a_quorum_the_last_resort_of_an_empty_member_is_left_out():
+    found = findings(
+        [running(1), running(2), member(3, status=None)], [emptied(has_data=True)], {0xA1: set()}
+    )
+    assert "Procedure replace-member for m3" in found[0].advice
+    assert "force-new-cluster" not in found[0].advice
+
+
+def test_the_words_of_the_last_release_are_shown_as_they_are_with_a_warning():
+    old = emptied(has_data=False)
+    found = findings([running(1), running(2), member(3, status=None)], [old], {0xA1: set()})
+    assert found[0].advice.startswith(f"{old.advice} But rebuild the cluster only if")
+
+
+def test_a_new_voter_that_waits_does_not_hide_the_ways_out():
+    why = advise(Situation(Obstacle.NO_QUORUM, "m3", absent=["m2"], may_be_new=True))
+    alone = member(1, status=replace(STATUS, leader_id=0), repair=with_log(1, 3, 9, voters=3))
+    added = member(3, status=None, seen_as_peer=AtAddress(Sign.ONLY_HTTP))
+    added.member = replace(added.member, name="", client_urls=())
+    advice = findings([alone, member(2, status=None), added], [blank(3, wait=wait_message(why))])[0].advice
+    assert advice.index("never-served") < advice.index(force_new_cluster("m1"))

@@ -1,0 +1,1 @@
+"""The tables of remedies and waits, and the choice among them."""
