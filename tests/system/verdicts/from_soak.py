@@ -8,8 +8,10 @@ from tests.support.clients.load import Load
 from tests.support.process import kvorum
 from tests.system.faults.soak.accidents import EVENTS, Round
 from tests.system.faults.soak.repairs import FLAGS, REPAIR
+from tests.system.repair.support import listing
 from tests.system.verdicts.accidents import START, settle
 from tests.system.verdicts.healthy import use_tls
+from tests.system.verdicts.remedy import start_empty
 
 _PASSWORD = "secret"
 _SEED = 1
@@ -51,9 +53,18 @@ def repaired(site, event):
 
 
 def not_repaired(site, event):
-    member = with_passwords(site, auto_repair=False)[-1]
+    first, _, member = with_passwords(site, auto_repair=False)
+    old_id = site.cluster.id_of(member)
     EVENTS[event](_round(site), member)
     settle()
+
+    def replace():
+        site.ctl(first, "member", "remove", f"{old_id:x}")
+        site.ctl(first, "member", "add", member.name, f"--peer-urls={member.peer_url}")
+        start_empty(member, listing(site.members))
+
+    if member.running:  # it waits, and doctor repeats its advice, which has no commands to paste
+        site.if_advised("Procedure replace-member", replace, "instead")
 
 
 def repair_without_quorum(site):

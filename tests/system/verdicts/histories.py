@@ -19,7 +19,7 @@ def _split(site, kept, others):
 
 
 def three_clusters_of_one(site):
-    """Start each host once with the same settings, and then with those of a cluster of three."""
+    """Start each host once with the same settings, and then at its own address."""
     first, *others = members = site.configure()
     for member in members:
         flags = member.flags
@@ -27,6 +27,7 @@ def three_clusters_of_one(site):
         member.flags += (f"--initial-cluster={member.name}={first.peer_url}",)
         member.start().stop()
         member.flags = flags
+        member.initial_cluster = listing([member])  # beside members that it lists, it would wait
     site.start(*members)
     site.write(*members)
     _split(site, [first], others)
@@ -65,7 +66,10 @@ def forced_beside_majority(site):
     member.stop()
     member.peer_port = free_port()
     member.initial_cluster = listing([member])
+    for one in majority:  # beside a live leader, it would refuse the flag
+        one.pause()
     force(member).wait_ready()
+    site.cluster.heal()
     site.write(member, *majority)
     settle()
     _split(site, majority, [member])

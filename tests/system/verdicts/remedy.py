@@ -59,7 +59,7 @@ def _act(site, finding, pasted, story):
 
 def _start_added(site, settings):
     (member,) = [one for one in site.members if one.peer_url == settings["ETCD_INITIAL_ADVERTISE_PEER_URLS"]]
-    _start_empty(member, settings["ETCD_INITIAL_CLUSTER"])
+    start_empty(member, settings["ETCD_INITIAL_CLUSTER"])
 
 
 def rejoin(site, kept, others):
@@ -74,11 +74,11 @@ def rejoin(site, kept, others):
                 client.member_remove(listed.ID)
         added = client.member_add(member.peer_url, learner=True)
         names = [f"{one.name or member.name}={one.peerURLs[0]}" for one in added.members]
-        _start_empty(member, ",".join(names))
+        start_empty(member, ",".join(names))
         site.cluster.promote(added.member.ID, through=kept[0])
 
 
-def _start_empty(member, initial_cluster):
+def start_empty(member, initial_cluster):
     member.kill()
     shutil.rmtree(member.data_dir, ignore_errors=True)
     member.initial_cluster, member.initial_cluster_state = initial_cluster, "existing"
