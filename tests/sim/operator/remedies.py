@@ -24,6 +24,8 @@ _ENDS_BY_ITSELF: Final = (
     Obstacle.OWN_DISK,
 )
 """The simulated faults that cause these waits end without an operator."""
+_BY_ITS_FLAGS: Final = (RemedyKind.FOUND_ANEW,)
+"""An empty member that may found a cluster has another way out than one that may only join."""
 _ABOUT_ITSELF: Final = (
     RemedyKind.CONFIRM_NEW,
     RemedyKind.MOVE_BACK,
@@ -109,6 +111,7 @@ class Remedies:
     def _compare(self) -> None:
         hosts, last = self._hosts, self._last
         own = {one for one in last if any(remedy.kind in _ABOUT_ITSELF for remedy in last[one])}
+        own |= {one for one in last if last[one][-1].kind in _BY_ITS_FLAGS}
         general = [one for one in hosts.members if one in last and one not in own]
         for one, other in combinations(general, 2):
             if last[one] != last[other] and hosts.reached_by(one) == hosts.reached_by(other):

@@ -138,9 +138,7 @@ def test_hosts_that_have_all_moved_for_good_continue_from_a_survivor(form, flags
         mount(member, copy_of(member))
     move(cluster, cluster.members, updates_flags=how != "new addresses")
     advice = headline(cluster.members, "(lists its old one.*){3}")["advice"]
-    (name,) = re.findall(
-        rf"{procedures.OR_HAS_MOVED}, continue from the best survivor, which is (\w+)", advice
-    )
+    (name,) = re.findall(r"listed addresses, continue from the best survivor, which is (\w+)", advice)
     operator = Operator(advice, procedures.force_new_cluster(name))
     (survivor,) = [one for one in cluster.members if one.name == name]
     others = [one for one in cluster.members if one is not survivor]
