@@ -4,12 +4,12 @@ from enum import Enum
 
 import pytest
 
-from kvorum.advice.choice import Report, Situation, advise
+from kvorum.advice.choice import MemberReport, WaitCause, advise
 from kvorum.advice.messages import remedies_in, wait_message
 from kvorum.advice.obstacles import Obstacle
 from kvorum.advice.remedies import RemedyKind, words_of
 
-LOG = Report("b", 2, 10, is_damaged=False, is_voter=True)
+LOG = MemberReport("b", 2, 10, is_damaged=False, is_voter=True)
 EVERYTHING = {
     "named": ["n"], "option": "o", "reports": [LOG], "absent": ["c"], "is_restoring": True, "copies": ["b"],
     "clones": ["x"], "has_self_repair": True, "lacks_files": True, "may_be_new": True, "has_moved": True,
@@ -20,7 +20,7 @@ EVERYTHING = {
 @pytest.mark.parametrize("parameters", [{}, EVERYTHING], ids=["nothing", "everything"])
 @pytest.mark.parametrize("obstacle", Obstacle, ids=lambda one: one.name)
 def test_each_wait_ends_with_a_way_out_that_says_what_it_loses(obstacle, parameters):
-    found = advise(Situation(obstacle, "a", **parameters))
+    found = advise(WaitCause(obstacle, "a", **parameters))
     last = found.remedies[-1]
     assert last.kind in obstacle.ways_out
     assert any(word in last.text for word in (" lost", " lose"))
@@ -51,10 +51,10 @@ def test_a_wait_without_a_way_out_cannot_be_declared(ways, error):
 )
 def test_a_forced_start_is_the_way_out_only_if_there_is_no_better_one(other, way, names):
     reports = [LOG._replace(name="c", **other), LOG]
-    assert advise(Situation(Obstacle.NO_QUORUM, reports=reports)).remedies[-1][:2] == (way, names)
+    assert advise(WaitCause(Obstacle.NO_QUORUM, reports=reports)).remedies[-1][:2] == (way, names)
 
 
 def test_a_remedy_of_a_later_release_leaves_only_the_words():
-    wait = wait_message(advise(Situation(Obstacle.NO_QUORUM, reports=[LOG])))
+    wait = wait_message(advise(WaitCause(Obstacle.NO_QUORUM, reports=[LOG])))
     wait.remedies.add(kind="FROM_THE_FUTURE")
     assert remedies_in(wait) == ()

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum.advice.choice import Report, Situation, advise
+from kvorum.advice.choice import MemberReport, WaitCause, advise
 from kvorum.advice.messages import wait_message
 from kvorum.advice.obstacles import Obstacle
 from kvorum.base.procedures import force_new_cluster
@@ -196,8 +196,8 @@ def test_different_flags_are_a_finding():
 
 def emptied(*, has_data):
     """Return an empty member that is cut off, and so names a survivor. Release 0.4.0 sends only words."""
-    reports = [Report("m2", 3, 9, is_damaged=False, is_voter=True)]
-    why = advise(Situation(Obstacle.NO_QUORUM, "m3", reports=reports, absent=["m1"], lacks_files=True))
+    reports = [MemberReport("m2", 3, 9, is_damaged=False, is_voter=True)]
+    why = advise(WaitCause(Obstacle.NO_QUORUM, "m3", reports=reports, absent=["m1"], lacks_files=True))
     wait = wait_message(why) if has_data else None
     problem = CurrentProblem(kind="emptied", is_urgent=True, advice=why.advice, wait=wait)
     return blank(3, advice=why.advice, survivor="m2", problems=[problem], wait=wait)
@@ -218,7 +218,7 @@ def test_the_words_of_the_last_release_are_shown_as_they_are_with_a_warning():
 
 
 def test_a_new_voter_that_waits_does_not_hide_the_ways_out():
-    why = advise(Situation(Obstacle.NO_QUORUM, "m3", absent=["m2"], may_be_new=True))
+    why = advise(WaitCause(Obstacle.NO_QUORUM, "m3", absent=["m2"], may_be_new=True))
     alone = member(1, status=replace(STATUS, leader_id=0), repair=with_log(1, 3, 9, voters=3))
     added = member(3, status=None, seen_as_peer=AtAddress(Sign.ONLY_HTTP))
     added.member = replace(added.member, name="", client_urls=())

@@ -16,7 +16,7 @@ _BEFORE_REPLACING: Final = (RemedyKind.START, RemedyKind.FINISH)
 
 
 @final
-class Report(NamedTuple):
+class MemberReport(NamedTuple):
     """What a member that responds says about its data. ``last_index`` is 0 if it has no log."""
 
     name: str
@@ -32,7 +32,7 @@ class Report(NamedTuple):
 
 
 @final
-class Situation(NamedTuple):
+class WaitCause(NamedTuple):
     """A cause as data: the obstacle of the member ``member``, and its parameters."""
 
     obstacle: Obstacle
@@ -40,7 +40,7 @@ class Situation(NamedTuple):
     named: Sequence[str] = ()
     """The other members that the obstacle is about."""
     option: str = ""
-    reports: Sequence[Report] = ()
+    reports: Sequence[MemberReport] = ()
     absent: Sequence[str] = ()
     is_restoring: bool = False
     """Whether the cluster was restored, and has had no leader since."""
@@ -60,7 +60,7 @@ class Situation(NamedTuple):
     """Whether it runs at an unlisted address, or at another member's. Only the member itself knows that."""
 
 
-def advise(situation: Situation, cause: str = "") -> Finding:
+def advise(situation: WaitCause, cause: str = "") -> Finding:
     """Return the finding for a wait, with the remedies that apply. The last one is the way out."""
     obstacle, subjects = situation.obstacle, _subjects(situation)
     steps = [kind for kind in obstacle.steps if subjects[kind.value.about] is not None]
@@ -85,7 +85,7 @@ def advise(situation: Situation, cause: str = "") -> Finding:
     return found._replace(obstacle=obstacle, remedies=remedies)
 
 
-def ranked(reports: Iterable[Report]) -> list[Report]:
+def ranked(reports: Iterable[MemberReport]) -> list[MemberReport]:
     """Return the members, first the one with the most data. Names break a tie, so that all agree.
 
     This is Raft's rule for elections. The commit index would not do, because a follower learns it after the
@@ -96,12 +96,12 @@ def ranked(reports: Iterable[Report]) -> list[Report]:
     )
 
 
-def survivors(reports: Iterable[Report]) -> list[Report]:
+def survivors(reports: Iterable[MemberReport]) -> list[MemberReport]:
     """Return the members that have a log, the best one first."""
     return ranked(one for one in reports if one.last_index)
 
 
-def _subjects(situation: Situation) -> Mapping[About, Sequence[str] | None]:
+def _subjects(situation: WaitCause) -> Mapping[About, Sequence[str] | None]:
     """Return the members that each kind of remedy would name, or None if it does not apply."""
     reports, best = situation.reports, survivors(situation.reports)[:1]
     is_remembering = situation.remembers_absent or situation.obstacle is Obstacle.LEFT_BEHIND
@@ -124,7 +124,7 @@ def _subjects(situation: Situation) -> Mapping[About, Sequence[str] | None]:
     return {about: names or None for about, names in found.items()} | always
 
 
-def _option(kind: RemedyKind, situation: Situation) -> str:
+def _option(kind: RemedyKind, situation: WaitCause) -> str:
     if kind.value.procedure == NEW_ID:
         return "rejoin-member" if situation.has_self_repair else "replace-member"
     if kind is RemedyKind.REPAIR:

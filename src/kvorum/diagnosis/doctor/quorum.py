@@ -7,7 +7,7 @@ The last resort never has a command to paste, because it has a condition that on
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from kvorum.advice.choice import Report, Situation, advise, survivors
+from kvorum.advice.choice import MemberReport, WaitCause, advise, survivors
 from kvorum.advice.findings import Finding
 from kvorum.advice.messages import remedies_in
 from kvorum.advice.obstacles import Obstacle
@@ -171,7 +171,10 @@ def _better_way(facts: Facts, seen: Sequence[RepairStatus]) -> str:
 
 def _best_survivor(facts: Facts, seen: Sequence[RepairStatus]) -> Finding | None:
     """Return the member with the most data, unless the members that have data may still form a quorum."""
-    logs = {Report(one.name, one.last_term, one.last_index, one.is_damaged, _votes(one)): one for one in seen}
+    logs = {
+        MemberReport(one.name, one.last_term, one.last_index, one.is_damaged, _votes(one)): one
+        for one in seen
+    }
     order, advising = survivors(logs), [one for one in seen if one.advice]
     evidence = " ".join(f"{one.name} {_data_of(one)}." for one in seen)
     if not order and (damaged := [one.name for one in seen if one.is_damaged]):
@@ -180,7 +183,7 @@ def _best_survivor(facts: Facts, seen: Sequence[RepairStatus]) -> Finding | None
     if not order and any(
         one.kind is RemedyKind.RESTORE_BACKUP for at in seen for one in remedies_in(at.wait)
     ):
-        advice = advise(Situation(Obstacle.NO_QUORUM)).advice
+        advice = advise(WaitCause(Obstacle.NO_QUORUM)).advice
         return Finding("action", "survivor", "", "No member that responds has data", evidence, advice)
     if not order or (advising and not any(one.survivor for one in advising)):
         return None  # the members know better, as of two histories
@@ -192,7 +195,7 @@ def _best_survivor(facts: Facts, seen: Sequence[RepairStatus]) -> Finding | None
     if len(able & voters) > len(voters) // 2:
         return None
     name, summary = best.name, "is the best survivor"
-    advice = advise(Situation(Obstacle.NO_QUORUM, reports=order)).advice
+    advice = advise(WaitCause(Obstacle.NO_QUORUM, reports=order)).advice
     # Members may reach each other where doctor does not, so their choice stands unless doctor sees more data.
     told = next((one for one in advising if one.survivor == name or one.survivor not in {"", *names}), None)
     if told is not None and not (told.survivor == name and any(concluded(at, "address") for at in seen)):

@@ -1,12 +1,12 @@
 """Finds out from the statuses why a member waits. All functions are pure.
 
-Each describes the cause, as a text and as a ``Situation``, and leaves the remedies to ``kvorum.advice``.
+Each describes the cause, as a text and as a ``WaitCause``, and leaves the remedies to ``kvorum.advice``.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from kvorum.advice.choice import Report, Situation, advise, survivors
+from kvorum.advice.choice import MemberReport, WaitCause, advise, survivors
 from kvorum.advice.findings import Finding
 from kvorum.advice.obstacles import Obstacle
 from kvorum.advice.remedies import Remedy, RemedyKind
@@ -20,7 +20,7 @@ from kvorum.member.integrity.status import FOREIGN, FileState, PeerStatus
 from kvorum.telemetry.logging import hex_id
 
 type Silent = Mapping[tuple[str, ...], str]
-type _Cause = tuple[Situation, str]
+type _Cause = tuple[WaitCause, str]
 
 _OTHERS: Final = ("the other members",)
 _FORCE_AGAIN: Final = (
@@ -62,11 +62,11 @@ def waits(own: PeerStatus, obstacle: Obstacle, cause: str, *named: str) -> Findi
 
 def passing(cause: str) -> Finding:
     """Return the finding for a wait that usually ends by itself."""
-    return advise(Situation(Obstacle.PASSING), cause)
+    return advise(WaitCause(Obstacle.PASSING), cause)
 
 
-def _at(own: PeerStatus, obstacle: Obstacle, *named: str) -> Situation:
-    return Situation(obstacle, own.name, named, has_self_repair=own.admits)
+def _at(own: PeerStatus, obstacle: Obstacle, *named: str) -> WaitCause:
+    return WaitCause(obstacle, own.name, named, has_self_repair=own.admits)
 
 
 def _all(*facts: str) -> str:
@@ -385,7 +385,7 @@ def _without_quorum(members: Sequence[PeerStatus], silent: Silent) -> _Cause:
     names = sorted(one.name or hex_id(one.id) for one in absent)
     served = {entry.name for entry in absent if entry.client_urls}
     reports = [
-        Report(
+        MemberReport(
             one.name,
             *one.log_end,
             one.is_damaged,
@@ -408,7 +408,7 @@ def _without_quorum(members: Sequence[PeerStatus], silent: Silent) -> _Cause:
     return situation, _all("the cluster has no quorum", silence(silent), _best_data(reports, silent))
 
 
-def _best_data(reports: Sequence[Report], silent: Silent) -> str:
+def _best_data(reports: Sequence[MemberReport], silent: Silent) -> str:
     """Say which member has the most data, or why that is not known."""
     if led := sorted(one.name for one in reports if one.has_leader):
         return f"but {led[0]} still has a leader, so the network may be at fault"

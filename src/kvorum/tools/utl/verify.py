@@ -36,7 +36,7 @@ TOGETHER_REMEDY: Final = f"check --wal-dir, or restore the member's directory as
 
 
 @dataclass(frozen=True)
-class Finding:
+class FileFault:
     """One problem in a file."""
 
     file: str
@@ -52,12 +52,12 @@ class VerifyResult:
     consistent_index: int
     last_index: int
     snapshots: int
-    findings: tuple[Finding, ...]
+    findings: tuple[FileFault, ...]
 
 
 def verify_data_dir(data: DataDir, on_record: Callable[[], None] = lambda: None) -> VerifyResult:
     """Check all files. Raises DataDirError if there is no database, and PermissionError."""
-    findings: list[Finding] = []
+    findings: list[FileFault] = []
     with ExitStack() as stack:
         report, store = _database(data, findings, on_record, stack)
         scan = _log(data, findings)
@@ -77,7 +77,7 @@ def verify_data_dir(data: DataDir, on_record: Callable[[], None] = lambda: None)
 
 
 def _database(
-    data: DataDir, findings: list[Finding], on_record: Callable[[], None], stack: ExitStack
+    data: DataDir, findings: list[FileFault], on_record: Callable[[], None], stack: ExitStack
 ) -> tuple[Report | None, Store | None]:
     file = str(data.database)
     report = store = None
@@ -85,7 +85,7 @@ def _database(
         if is_file(data.database):
             data.database.open("rb").close()  # LMDB's error would not tell a missing permission from damage
             report = check_database(file, on_record)
-            findings += [Finding(file, problem, REMEDY) for problem in report.problems]
+            findings += [FileFault(file, problem, REMEDY) for problem in report.problems]
         if not findings:
             store = stack.enter_context(data.copy_of_store())
             store.check_invariants()
@@ -94,13 +94,13 @@ def _database(
     except NewerFormatError:
         raise
     except DamagedDatabaseError as error:
-        findings.append(Finding(file, f"the database is damaged: {error.fault}", REMEDY))
+        findings.append(FileFault(file, f"the database is damaged: {error.fault}", REMEDY))
     except (BackendError, AssertionError) as error:
-        findings.append(Finding(file, str(error), REMEDY))
+        findings.append(FileFault(file, str(error), REMEDY))
     return report, store
 
 
-def _log(data: DataDir, findings: list[Finding]) -> LogScan | None:
+def _log(data: DataDir, findings: list[FileFault]) -> LogScan | None:
     folder = str(data.wal)
     try:
         scan = LogScan(data.wal)
@@ -109,21 +109,21 @@ def _log(data: DataDir, findings: list[Finding]) -> LogScan | None:
     except CorruptWalError as error:
         findings.append(_in_segment(error))
     except WalError as error:
-        findings.append(Finding(folder, without_remedy(error), REMEDY))
+        findings.append(FileFault(folder, without_remedy(error), REMEDY))
     except PermissionError:
         raise
     except OSError as error:
-        findings.append(Finding(error.filename or folder, error.strerror or str(error), REMEDY))
+        findings.append(FileFault(error.filename or folder, error.strerror or str(error), REMEDY))
     else:
         return scan
     return None
 
 
-def _in_segment(error: CorruptWalError) -> Finding:
-    return Finding(error.path, f"{error.reason} at byte offset {error.offset}", REMEDY)
+def _in_segment(error: CorruptWalError) -> FileFault:
+    return FileFault(error.path, f"{error.reason} at byte offset {error.offset}", REMEDY)
 
 
-def _snapshots(data: DataDir, names: list[str]) -> Iterator[Finding]:
+def _snapshots(data: DataDir, names: list[str]) -> Iterator[FileFault]:
     for name in names:
         path = str(data.snap / name)
         try:
@@ -131,19 +131,19 @@ def _snapshots(data: DataDir, names: list[str]) -> Iterator[Finding]:
         except PermissionError:
             raise
         except (SnapFileError, OSError) as error:
-            yield Finding(path, without_remedy(error), SNAP_REMEDY)
+            yield FileFault(path, without_remedy(error), SNAP_REMEDY)
             continue
         if snap_name(metadata.term, metadata.index) != name:
-            yield Finding(path, "its content is another snapshot than its name says", SNAP_REMEDY)
+            yield FileFault(path, "its content is another snapshot than its name says", SNAP_REMEDY)
 
 
-def _together(data: DataDir, scan: LogScan, store: Store) -> Iterator[Finding]:
+def _together(data: DataDir, scan: LogScan, store: Store) -> Iterator[FileFault]:
     start = SnapshotMetadata()
     if newest := scan.snapshot_index:
         path = max(data.snap.glob(f"*-{newest:016x}.snap"), default=None)
         if path is None:
             problem = f"the log has a marker of a snapshot at index {newest}, but there is no such file"
-            yield Finding(str(data.snap), problem, _LOST_SNAP_REMEDY)
+            yield FileFault(str(data.snap), problem, _LOST_SNAP_REMEDY)
             return
         start = read_snap_file(str(path)).metadata
     try:
@@ -153,7 +153,7 @@ def _together(data: DataDir, scan: LogScan, store: Store) -> Iterator[Finding]:
         yield _in_segment(error)
         return
     except WalError as error:
-        yield Finding(str(data.wal), without_remedy(error), TOGETHER_REMEDY)
+        yield FileFault(str(data.wal), without_remedy(error), TOGETHER_REMEDY)
         return
     if mismatch := find_mismatch(store, Metadata.FromString(metadata).NodeID, start, entries):
-        yield Finding(str(data.database), mismatch, TOGETHER_REMEDY)
+        yield FileFault(str(data.database), mismatch, TOGETHER_REMEDY)
