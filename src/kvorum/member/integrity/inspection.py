@@ -73,8 +73,12 @@ def history_of(parts: OpenedFiles, records: MemberRecords) -> LogHistory:
     if is_untouched and records.will_skip_revisions:  # members that would not skip them differ
         digest = digest_of(b"%d skipped" % digest)
     start = start.after_snapshot(log.offset, log.offset_term, digest)
-    # More revisions than entries show a restore or a forced start. Only a saved history tells them apart.
-    if records.has_restored_peers or (not is_own and store.revision > max(store.applied.index, 1)):
+    # Without a saved history, more revisions than entries show a restore, unless a forced start explains
+    # them. A restore forgets earlier forced starts, and a later one separates the histories by itself.
+    was_forced = any(parts.cluster.returning.values())
+    if records.has_restored_peers or (
+        not (is_own or was_forced) and store.revision > max(store.applied.index, 1)
+    ):
         start = start._replace(is_restored=True)
     return start.extended(parts.raft.committed_after(log.offset))
 
