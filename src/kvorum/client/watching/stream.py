@@ -86,8 +86,8 @@ class WatchStream:
 
     resumes = True
     """False: treat each failure as a restore, because no check reveals all. Recipes then read again."""
-    trusts_compacted_revision = False
-    """True: resume even at the compacted revision, as etcdctl does. See ``_first_revision``."""
+    resumes_as_etcdctl = False
+    """True: resume even at the compacted revision, or after the greatest one. See ``_first_revision``."""
     read_keys: Callable[[], Awaitable[int]] | None = None
     """If set, each stream starts after the revision that this returns, so the watch needs no history."""
 
@@ -318,7 +318,9 @@ class WatchStream:
         await asyncio.shield(self._resuming)
 
     async def _ask_member(self) -> None:
-        start_revision = min(await self._first_revision(), MAX_INT64)  # a broken member may send any number
+        start_revision = await self._first_revision()
+        if self.resumes_as_etcdctl:
+            start_revision = min(start_revision, MAX_INT64)  # a broken member may send any number
         call = await self.session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
         if self._max_bytes:
             call.max_message_bytes = self._max_bytes
@@ -352,7 +354,7 @@ class WatchStream:
                 is_replaced or self.cursor.contradicts(found) or await self._has_unseen_write(before)
             )
         except CompactedError:
-            return self.cursor.next if self.trusts_compacted_revision else before
+            return self.cursor.next if self.resumes_as_etcdctl else before
         except FutureRevisionError:
             has_gone_back = before <= reached  # otherwise, the watch was meant to start in the future
         except EtcdError as error:

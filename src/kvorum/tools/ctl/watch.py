@@ -21,7 +21,7 @@ class ResponseWatch:
     def __init__(self, session: ClientSession, request: pb.WatchCreateRequest, seconds: float) -> None:
         max_bytes = session._settings.max_message_bytes
         self._stream: Final = WatchStream(session, request, request.start_revision, seconds, max_bytes)
-        self._stream.trusts_compacted_revision = True
+        self._stream.resumes_as_etcdctl = True
         self._shows_notifications: Final = request.progress_notify
         self._asked = 0
         """The user's requests for progress that have no response yet."""
