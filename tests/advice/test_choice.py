@@ -58,3 +58,8 @@ def test_a_remedy_of_a_later_release_leaves_only_the_words():
     wait = wait_message(advise(WaitCause(Obstacle.NO_QUORUM, reports=[LOG])))
     wait.remedies.add(kind="FROM_THE_FUTURE")
     assert remedies_in(wait) == ()
+
+
+@pytest.mark.parametrize("obstacle", [one for one in Obstacle if RemedyKind.FOUND_ANEW in one.ways_out])
+def test_the_volumes_are_checked_before_an_empty_cluster_is_founded(obstacle):
+    assert "volume is mounted" in advise(WaitCause(obstacle, "a")).remedies[0].text

@@ -33,10 +33,14 @@ class Obstacle(Enum):
     # --- no member has data ---
     FOUNDERS_MISSING = (
         "it needs all members of --initial-cluster to found a cluster",
-        (Do.FOUND, Do.MAJORITY),
+        (Do.EARLIER_FILES, Do.FOUND, Do.MAJORITY),
         Do.FOUND_ANEW,
     )
-    NEVER_FORMED = "the members that respond have never had a leader", (Do.FOUND,), Do.FOUND_ANEW
+    NEVER_FORMED = (
+        "the members that respond have never had a leader",
+        (Do.EARLIER_FILES, Do.FOUND),
+        Do.FOUND_ANEW,
+    )
     NO_CLUSTER = "it may only join a cluster, but finds none", (Do.START,), Do.RESTORE_BACKUP
     ARCHIVE = (
         "it is empty, but the archive may have data",

@@ -30,6 +30,7 @@ _MAJORITY_IS_LOST: Final = (
 )
 _SURVIVOR: Final = f"{_MAJORITY_IS_LOST}, continue from the best survivor, which is {{names}}"
 _TEST_CLUSTER: Final = "For a test cluster with real data, restore a snapshot."
+_NEEDS_QUORUM: Final = "That needs a quorum. Without one, first follow `kvorumctl doctor` on the quorum."
 _UPDATE: Final = "`kvorumctl member update ID --peer-urls URL`"
 
 
@@ -74,6 +75,11 @@ class RemedyKind(Enum):
         About.ABSENT,
         "Bring back {names}: check that the volume is mounted and hides no newer files, that the process runs"
         " and that it can be reached. The cluster then continues by itself.",
+    )
+    EARLIER_FILES = Words(
+        About.CLUSTER,
+        "If the cluster has run before, check --data-dir and --wal-dir of each empty member, and that its"
+        " volume is mounted, because its data may only be out of sight.",
     )
     FOUND = Words(About.CLUSTER, "Start all members of --initial-cluster, or finish restoring them.")
     RESTORE = Words(
@@ -165,6 +171,7 @@ class RemedyKind(Enum):
         "Correct its --initial-cluster, unless {names} is meant to join that cluster. To add it,"
         f" {ADD_MEMBER}",
         loses=_NOTHING,
+        note=_NEEDS_QUORUM,
     )
     REMOVE_AND_ADD = Words(
         About.NAMED,
@@ -182,7 +189,7 @@ class RemedyKind(Enum):
         About.CLUSTER,
         "Only if a member that the cause names is permanently gone, run `kvorumctl member remove ID` for it.",
         loses=_REMOVAL,
-        note="If there is no quorum for that, `kvorumctl doctor` names the way out.",
+        note=_NEEDS_QUORUM,
     )
     PROMOTE_LEARNER = Words(
         About.CLUSTER,
@@ -217,8 +224,10 @@ class RemedyKind(Enum):
     )
 
     # --- give up one member's files ---
-    REPLACE = Words(About.MEMBER, "Otherwise it needs a new ID.", "replace-member")
-    LOST_DISK = Words(About.MEMBER, "Only if its disk is really lost, give it a new ID.", NEW_ID)
+    REPLACE = Words(About.MEMBER, "Otherwise it needs a new ID.", "replace-member", note=_NEEDS_QUORUM)
+    LOST_DISK = Words(
+        About.MEMBER, "Only if its disk is really lost, give it a new ID.", NEW_ID, note=_NEEDS_QUORUM
+    )
     EMPTY = Words(
         About.MEMBER, f"First {COMPARE_SIDES} Only if the cluster has the right data, join it.", NEW_ID
     )
@@ -244,8 +253,9 @@ class RemedyKind(Enum):
     )
     CONFIRM_NEW = Words(
         About.MEMBER,
-        "If that is impossible, and {names} has never had data since it was added, confirm that with `touch"
-        " DATA_DIR/never-served` on its host. It then joins, and restores the quorum.",
+        "Only if no missing voter can be brought back, and {names} has never had data since it was added,"
+        " confirm that with `touch DATA_DIR/never-served` on its host while it waits. It then joins, and"
+        " restores the quorum.",
         loses="If it has lost its data instead, that can lose the writes that it has acknowledged.",
     )
     KEEP_ALONE = Words(
@@ -262,9 +272,10 @@ class RemedyKind(Enum):
     )
     FOUND_ANEW = Words(
         About.CLUSTER,
-        "Only if the missing members never return, stop the others, move their data directories away and keep"
-        " them, and start them with an --initial-cluster that lists only themselves.",
-        loses="The new cluster is empty, so any data of the missing members is lost.",
+        "Only if the missing members never return, and no volume has data of this cluster, stop the others,"
+        " move their data directories away and keep them, and start them with an --initial-cluster that lists"
+        " only themselves.",
+        loses="The new cluster is empty, so it lacks all data of an earlier one, whichever member had it.",
         note="If you have a backup of that data, follow the procedure restore-backup instead.",
     )
     JOIN_ANYWAY = Words(

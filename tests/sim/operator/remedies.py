@@ -131,6 +131,7 @@ class Remedies:
                 | RemedyKind.FINISH
                 | RemedyKind.FINISH_RESTORE
                 | RemedyKind.FOUND
+                | RemedyKind.EARLIER_FILES
                 | RemedyKind.UNLIST_STRANGER
             ):
                 return any(map(hosts.bring_back, named or hosts.members))

@@ -20,9 +20,13 @@ def test_an_added_voter_replaces_a_dead_one_in_the_quorum_once_its_id_is_confirm
     added = cluster.announce(process.kvorum())
     cluster.client(survivor).put(b"later", b"write")
     dead.kill()
-    added.start(wait=False).wait_log("touch DATA_DIR/never-served")
-    confirmation = added.data_dir / "never-served"
+    added.data_dir.mkdir(0o700, exist_ok=True)
+    (confirmation := added.data_dir / "never-served").touch()  # left from before a loss of the files
+    advice = added.start(wait=False).wait_log("touch DATA_DIR/never-served")
+    assert f"Bring back {dead.name}:" in advice
+    assert not confirmation.exists()
     confirmation.touch()
+    added.wait_log("an operator has confirmed")
     assert read(cluster, added, b"later") == b"write"
     assert not confirmation.exists(), "it would be wrong after the next loss of the files"
 

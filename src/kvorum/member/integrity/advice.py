@@ -382,7 +382,9 @@ def _has_never_formed(members: Sequence[PeerStatus]) -> bool:
 def _without_quorum(members: Sequence[PeerStatus], silent: Silent) -> _Cause:
     """Describe the members that respond. The first of them is the one that waits."""
     newest, absent = best_informed(members), absent_voters(members)
-    names = sorted(one.name or hex_id(one.id) for one in absent)
+    # A new member that responds has no ID yet, but there is nothing to bring back.
+    missing = [one for one in absent if one.name or not any(member.is_at(one) for member in members)]
+    names = sorted(one.name or hex_id(one.id) for one in missing)
     served = {entry.name for entry in absent if entry.client_urls}
     reports = [
         MemberReport(

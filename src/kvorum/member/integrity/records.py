@@ -148,6 +148,13 @@ class MemberRecords:
         """Whether an operator says that the ID has never served. Unlike a flag, that is lost with a disk."""
         return self.disk.exists(os.path.join(self._config.data_dir, layout.NEVER_SERVED_FILE))
 
+    def drop_confirmation(self) -> bool:
+        """Delete the file ``never-served``, and return whether it existed."""
+        if exists := self.is_confirmed_new:
+            self.disk.unlink(os.path.join(self._config.data_dir, layout.NEVER_SERVED_FILE))
+            self.disk.sync_dir(self._config.data_dir)
+        return exists
+
     def listing(self) -> list[object]:
         """Return a value that changes when a volume is mounted, or when files are written or deleted."""
         config, disk = self._config, self.disk
@@ -221,9 +228,7 @@ class MemberRecords:
             )  # 0.3.0 may have left none
             if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not is_same:
                 raise
-        if self.is_confirmed_new:
-            self.disk.unlink(os.path.join(self._config.data_dir, layout.NEVER_SERVED_FILE))
-            self.disk.sync_dir(self._config.data_dir)
+        self.drop_confirmation()
         self._remove(layout.RETIRED_FILE)
         if start.condition.files is FileState.INTACT:
             self._remove(layout.LOST_LOG_FILE)

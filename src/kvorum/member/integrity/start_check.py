@@ -88,6 +88,8 @@ class StartCheck:
         http.route(("GET", "POST"), STATUS_PATH, checks.exchange.answer)
         http.router.fallback = checks.exchange.refuse_raft
         try:
+            if self._records.drop_confirmation():  # the member may have served since it was created
+                self._log.warn("deleted the file never-served, which counts only if created during a wait")
             while checks.state not in WITH_RAFT:
                 before = checks.state
                 await self._check()
@@ -97,6 +99,8 @@ class StartCheck:
             assert read.parts is not None, "each way to Raft opens the files"
             read.parts.peer_gate.run = read.status.run
             checks.joins_as = checks.new_id()  # the last one may be its ID now
+            if self._records.is_confirmed_new:
+                self._log.warn("an operator has confirmed that this member has never served")
             self._records.save_identity(LastStart(read.parts.member_id, read.condition, was_forced))
         except BaseException:
             self._close()
