@@ -1,6 +1,7 @@
 """Follows a running member: its history, its peers' promises, its directory, and who may reach its Raft."""
 
 import math
+import threading
 from collections.abc import Awaitable, Callable
 from typing import Final, final
 
@@ -20,6 +21,8 @@ from kvorum.server.node import Node
 type RunInThread = Callable[[Callable[[], None]], Awaitable[None]]
 """Runs a call that may wait for the disk."""
 
+_LAST_SAVE_SECONDS: Final = 10.0
+"""How long a stop waits for a save, in case the disk hangs."""
 _SAVE_CHECKS: Final = 10
 """Election timeouts between two versions of the files ``history`` and ``peers``, if only positions change."""
 
@@ -45,7 +48,9 @@ class Monitor:
         self._seen: Final = seen
         self._saved = records.history(), records.peers()
         self._saved_at = -math.inf
-        self._has_failed = False
+        self._has_failed = self._is_closed = False
+        self._saving: Final = threading.Lock()
+        """Held by the thread that saves, which outlives a cancelled task but must not outlive the member."""
         self._history: Final = HistoryTracker(parts.raft, parts.store, history_of(parts, records))
         self.node.position.when_applied.append(self._history.applied)
 
@@ -133,12 +138,15 @@ class Monitor:
         def check() -> None:
             nonlocal is_replaced
             is_replaced = records.is_replaced()
-            if is_due and not is_replaced and records.has_log:  # ``deleted_files.py`` reports a missing one
-                if peers != old_peers:
-                    records.save_peers(*peers)
-                if history != old_history and durable.end:
-                    records.save_history(history)
-                self._saved, self._saved_at = (history, peers), now
+            if not is_due or is_replaced or not records.has_log:  # ``deleted_files.py`` reports a missing one
+                return
+            with self._saving:
+                if not self._is_closed:
+                    if peers != old_peers:
+                        records.save_peers(*peers)
+                    if history != old_history and durable.end:
+                        records.save_history(history)
+                    self._saved, self._saved_at = (history, peers), now
 
         try:
             await run_in_thread(check)
@@ -152,6 +160,9 @@ class Monitor:
 
     def close(self) -> None:
         """Save the history if the next start could not derive its end from the log. Raises OSError."""
+        self._is_closed = True
+        if self._saving.acquire(timeout=_LAST_SAVE_SECONDS):
+            self._saving.release()
         if self._lags_snapshot() and self._records.has_log and not self._records.is_replaced():
             self._records.save_history(history := self._durable_history())
             self._saved = history, self._saved[1]
