@@ -275,7 +275,7 @@ class RemedyKind(Enum):
         "Only if the missing members never return, and no volume has data of this cluster, stop the others,"
         " move their data directories away and keep them, and start them with an --initial-cluster that lists"
         " only themselves.",
-        loses="The new cluster is empty, so it lacks all data of an earlier one, whichever member had it.",
+        loses="The new cluster is empty, so all data of an earlier one is lost, whichever member had it.",
         note="If you have a backup of that data, follow the procedure restore-backup instead.",
     )
     JOIN_ANYWAY = Words(
