@@ -8,6 +8,7 @@ import pytest
 
 from tests.support import process
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 from tests.system.repair.support import FAST, REPAIR, read, started
 
 pytestmark = [pytest.mark.long, pytest.mark.slow]
@@ -25,6 +26,10 @@ def test_an_added_voter_replaces_a_dead_one_in_the_quorum_once_its_id_is_confirm
     advice = added.start(wait=False).wait_log("touch DATA_DIR/never-served")
     assert f"Bring back {dead.name}:" in advice
     assert not confirmation.exists()
+    (volume := added.data_dir.with_name("volume")).mkdir(0o700)
+    (volume / "never-served").touch()
+    volume.rename(added.data_dir)  # as if it were mounted late
+    wait_until(lambda: sum("deleted the file" in line for line in added.log_lines) == 2, "the deletion")
     confirmation.touch()
     added.wait_log("an operator has confirmed")
     assert read(cluster, added, b"later") == b"write"

@@ -148,6 +148,13 @@ class MemberRecords:
         """Whether an operator says that the ID has never served. Unlike a flag, that is lost with a disk."""
         return self.disk.exists(os.path.join(self._config.data_dir, layout.NEVER_SERVED_FILE))
 
+    def place(self) -> tuple[int, ...]:
+        """Return a value that changes when another directory or volume takes the data directory's path."""
+        with suppress(OSError):
+            status = os.stat(self._config.data_dir)
+            return status.st_dev, status.st_ino
+        return ()
+
     def drop_confirmation(self) -> bool:
         """Delete the file ``never-served``, and return whether it existed."""
         if exists := self.is_confirmed_new:

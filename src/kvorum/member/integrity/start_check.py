@@ -66,6 +66,7 @@ class StartCheck:
         self._flags: Final = checks.config
         self._attempt = _Attempt()
         self._has_found_members = False
+        self._place: tuple[int, ...] | None = None
         self._lookup: asyncio.Task[Config] | None = None
         """With ``--discovery-srv``, the next lookup of the members."""
         self._may_force = checks.config.force_new_cluster
@@ -88,8 +89,6 @@ class StartCheck:
         http.route(("GET", "POST"), STATUS_PATH, checks.exchange.answer)
         http.router.fallback = checks.exchange.refuse_raft
         try:
-            if self._records.drop_confirmation():  # the member may have served since it was created
-                self._log.warn("deleted the file never-served, which counts only if created during a wait")
             while checks.state not in WITH_RAFT:
                 before = checks.state
                 await self._check()
@@ -155,7 +154,7 @@ class StartCheck:
             earlier=[] if own.member_id else self._earlier(responses),
             knows_peers=bool(checks.contacts()) or len(own.members) > 1,
             has_missing_files=attempt.has_missing_files,
-            is_confirmed_new=not own.member_id and self._records.is_confirmed_new,
+            is_confirmed_new=self._is_confirmed_new() and not own.member_id,
             remedy=attempt.remedy,
             replaced_id=self._replaced_id,
             listed_urls=joining.listed_peer_urls(config),
@@ -166,6 +165,16 @@ class StartCheck:
             force=attempt.force,
             archive_obstacle=self._archive_obstacle,
         )
+
+    def _is_confirmed_new(self) -> bool:
+        """Count only a ``never-served`` that has appeared here. An ID may have served since an older one."""
+        exists = self._records.is_confirmed_new  # first, in case the volume is mounted just now
+        before, self._place = self._place, self._records.place()
+        if before == self._place:
+            return exists
+        if self._records.drop_confirmation():
+            self._log.warn("deleted the file never-served, which counts only if created during a wait")
+        return False
 
     def _is_enough(self, responses: Responses) -> bool:
         checks = self._checks
