@@ -107,6 +107,8 @@ def _command(module: str) -> str:
 
 def python_for(folder: Path) -> str:
     """Describe the Python that runs the package in a folder, as in "optimized CPython 3.15"."""
+    if not folder.is_dir():
+        return "none"  # the compiled build is optional
     return subprocess.check_output([python_of(folder), "-I", "-c", _DESCRIBE_PYTHON], text=True).strip()
 
 
