@@ -18,6 +18,8 @@ EXAMPLES: Final = {
     "archive verify": ("kvorumutl archive verify s3://backups/kvorum --restore",),
     "archive prune": ("kvorumutl archive prune s3://backups/kvorum --retention 168h",),
     "archive restore": ("kvorumutl archive restore /mnt/backup --to-revision 12",),
+    "cluster create": ("kvorumutl cluster create host1 host2 host3 --archive-url file:///mnt/backup/kvorum",),
+    "cluster add": ("kvorumutl cluster add host4,10.0.0.4",),
     "cert create": ("kvorumutl cert create host1,10.0.0.1 host2,10.0.0.2 host3,10.0.0.3 --certs-dir ca",),
     "cert create-client": (
         "kvorumutl cert create-client root app --certs-dir ca",

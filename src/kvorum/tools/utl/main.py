@@ -587,6 +587,7 @@ TOOL: Final = Tool(
     groups={
         "archive": Group("Inspect, restore and prune the archive of --archive-url."),
         "cert": Group("Create, list and renew TLS certificates."),
+        "cluster": Group("Write the certificates and settings of a secure cluster."),
         "dump": Group("Print the content of the files."),
         "snapshot": Group("Inspect and restore backups."),
     },

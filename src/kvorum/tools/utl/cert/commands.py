@@ -1,4 +1,4 @@
-"""The commands of ``kvorumutl cert`` and their flags."""
+"""The commands of ``kvorumutl cert`` and ``kvorumutl cluster``, and their flags."""
 
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
@@ -12,6 +12,7 @@ lazy from kvorum.tools.utl.cert.create import create_clients, create_members, cr
 lazy from kvorum.tools.utl.cert.files import read_pipe
 lazy from kvorum.tools.utl.cert.listing import print_list
 lazy from kvorum.tools.utl.cert.renew import renew
+lazy from kvorum.tools.utl.setup.cluster import add_host, create_cluster
 
 _CENTURY_DAYS: Final = 36525
 _DIRECTORY: Final = Flag("certs-dir", STRING, ".", "the directory with the CAs and their certificates")
@@ -19,6 +20,14 @@ _DIRECTORY: Final = Flag("certs-dir", STRING, ".", "the directory with the CAs a
 
 def _create_options() -> list[Flag]:
     return [_DIRECTORY, Flag("days", UINT, "365", "the lifetime of the certificates, except the CAs")]
+
+
+def _cluster_options() -> list[Flag]:
+    return [
+        *_create_options(),
+        Flag("archive-url", STRING, "", "where backups go: file:///PATH or s3://BUCKET/PREFIX (required)"),
+        Flag("with-aws-keys", BOOL, "false", "give the members this shell's keys for S3"),
+    ]
 
 
 def _client_options() -> list[Flag]:
@@ -54,6 +63,17 @@ def _create(words: Sequence[str], params: Mapping[str, Any]) -> None:
     create_members(Path(params["certs_dir"]), words, _lifetime(params))
 
 
+def _create_cluster(words: Sequence[str], params: Mapping[str, Any]) -> None:
+    _check(words, params)
+    directory, url = Path(params["certs_dir"]), params["archive_url"]
+    create_cluster(directory, words, _lifetime(params), url, with_aws_keys=params["with_aws_keys"])
+
+
+def _add_host(words: Sequence[str], params: Mapping[str, Any]) -> None:
+    _check(words, params)
+    add_host(Path(params["certs_dir"]), words, _lifetime(params))
+
+
 def _create_client(words: Sequence[str], params: Mapping[str, Any]) -> None:
     _check(words, params)
     names_users = not params["no_common_name"]
@@ -78,6 +98,11 @@ def _renew(words: Sequence[str], params: Mapping[str, Any]) -> None:
 
 
 CERT_COMMANDS: Final = (
+    Command("cluster create", "HOST[,ADDRESS...]...",
+            "Write a folder with certificates and settings for each host, and one for the administrator.",
+            _create_cluster, _cluster_options),
+    Command("cluster add", "HOST[,ADDRESS...]...", "Write the folder of a host that will join the cluster.",
+            _add_host, _create_options),
     Command("cert create", "HOST[,ADDRESS...]...",
             "Create a folder of certificates for each member, and both CAs on first use.", _create,
             _create_options),

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from datetime import timedelta
 from ipaddress import ip_address
@@ -10,10 +10,16 @@ from pathlib import Path
 from typing import Final
 
 from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
 
 from kvorum.base.presence import exists, is_dir, is_file
-from kvorum.net.tls.pem import Block
+from kvorum.config.env_file import CLIENT_SETTINGS, lines_of
+from kvorum.net.tls.pem import Block, blocks_of
 from kvorum.net.tls.trust.chain_link import ChainLink
 from kvorum.runtime.system.file_sync import make_folder
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
@@ -28,9 +34,13 @@ _COMMON_NAME_BYTES: Final = 64  # RFC 5280, ub-common-name
 
 def create_members(directory: Path, members: Sequence[str], lifetime: timedelta) -> None:
     """Create a folder for each member, which is given as its names and addresses with commas between them."""
+    write_files(member_folders(directory, members, lifetime))
+
+
+def member_folders(directory: Path, members: Sequence[str], lifetime: timedelta) -> dict[Path, bytes]:
+    """Return the files of ``create_members``, with both CAs unless the directory has them."""
     hosts = _hosts_by_folder(members, "member")
     _check_absent([directory / name for name in hosts])
-    make_folder(directory)
     files: dict[Path, bytes] = {}
     # A copy in a member's folder also counts, because the existing members would not trust a new CA.
     has_cas = any(path.stem in _CA_OF.values() for path in find(directory, (".crt", ".key")))
@@ -47,7 +57,7 @@ def create_members(directory: Path, members: Sequence[str], lifetime: timedelta)
             check_ca_expiry(authority.certificate, certificate)
             files |= _pair(directory / name / port, certificate, key)
             files[directory / name / f"{ca_name}.crt"] = _pem(*trusted)
-    _write(files)
+    return files
 
 
 def create_proxies(directory: Path, proxies: Sequence[str], lifetime: timedelta) -> None:
@@ -65,7 +75,7 @@ def create_proxies(directory: Path, proxies: Sequence[str], lifetime: timedelta)
         files |= _pair(directory / name / "proxy", certificate, key)
         if not exists(directory / name / "ca.crt"):  # a proxy may share the host of a member
             files[directory / name / "ca.crt"] = _pem(*read_chain(directory / "ca.crt"))
-    _write(files)
+    write_files(files)
 
 
 def create_clients(directory: Path, users: Sequence[str], lifetime: timedelta, *, names_users: bool) -> None:
@@ -77,7 +87,37 @@ def create_clients(directory: Path, users: Sequence[str], lifetime: timedelta, *
         certificate, key = authority.issue(user, [], lifetime, names_user=names_users)
         check_ca_expiry(authority.certificate, certificate)
         files |= _pair(directory / user, certificate, key)
-    _write(files)
+    write_files(files)
+
+
+def client_folder(
+    directory: Path,
+    folder: str,
+    user: str,
+    lifetime: timedelta,
+    variables: Mapping[str, str],
+    *,
+    planned: Mapping[Path, bytes] = frozendict(),
+) -> dict[Path, bytes]:
+    """Return the files of a folder for ``kvorumctl --client-dir``. ``planned`` may have a new CA.
+
+    A client with a password gets no common name, because the JSON gateway would refuse its certificate.
+    """
+    _check_names([user], "give the name of a user, such as app")
+    if trusted := planned.get(directory / "ca.crt"):
+        signer = load_pem_private_key(planned[directory / "ca.key"], None)
+        assert isinstance(signer, PrivateKey)
+        authority = Authority(ChainLink(blocks_of(trusted)[0].der), signer)
+    else:
+        authority, trusted = _read_authority(directory, "ca"), _pem(*read_chain(directory / "ca.crt"))
+    certificate, key = authority.issue(user, [], lifetime, names_user="ETCDCTL_PASSWORD" not in variables)
+    check_ca_expiry(authority.certificate, certificate)
+    paths = {"ETCDCTL_CACERT": "ca.crt", "ETCDCTL_CERT": f"{user}.crt", "ETCDCTL_KEY": f"{user}.key"}
+    text = "# For kvorumctl --client-dir. Paths are relative to this folder.\n" + lines_of(
+        {**variables, **paths}
+    )
+    files = {directory / folder / "ca.crt": trusted, directory / folder / CLIENT_SETTINGS: os.fsencode(text)}
+    return _pair(directory / folder / user, certificate, key) | files
 
 
 def _hosts_by_folder(words: Sequence[str], kind: str) -> dict[str, list[x509.GeneralName]]:
@@ -139,7 +179,7 @@ def _pair(stem: Path, certificate: ChainLink, key: PrivateKey) -> dict[Path, byt
     }
 
 
-def _write(files: dict[Path, bytes]) -> None:
+def write_files(files: dict[Path, bytes]) -> None:
     """Write the files by folder. The CAs come first, so that no certificate exists without its CA."""
     _check_absent(list(files))
     folders = dict.fromkeys(path.parent for path in files)
@@ -149,7 +189,7 @@ def _write(files: dict[Path, bytes]) -> None:
                 make_folder(folder)
                 undo.callback(folder.rmdir)
             for path in (path for path in files if path.parent == folder):
-                create_file(path, files[path], 0o600 if path.suffix == ".key" else 0o644)
+                create_file(path, files[path], 0o600 if path.suffix in (".key", ".env") else 0o644)
                 undo.callback(path.unlink)
         undo.pop_all()
     for folder in folders:
