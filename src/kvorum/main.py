@@ -5,7 +5,6 @@ other errors (logged). Source of behaviour: etcd ``server/etcdmain/etcd.go``.
 """
 
 import os
-import socket
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -29,6 +28,7 @@ from kvorum.config.sources import load
 from kvorum.runtime import garbage
 from kvorum.runtime.system import kept_files
 from kvorum.runtime.system.build import COMMIT, build_kind
+from kvorum.runtime.system.default_route import default_host
 from kvorum.runtime.system.mounts import wait_for_mounts
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, AddressSpaceError, require_64_bits
 from kvorum.runtime.system.process_name import show_command_line
@@ -58,6 +58,7 @@ USAGE: Final = """Usage:
 
   kvorum --check-config [flags]
     Print each setting with its source, check the settings and certificates, and start nothing.
+    Without any settings, check those of kvorum.service.
 
   kvorum --ephemeral [flags]
     Start a member for a test, with temporary data on free ports. Print its address as JSON.
@@ -162,6 +163,12 @@ def _serve(arguments: list[str]) -> int:
     if line.values.get("check-config"):
         if is_ephemeral:
             raise FlagError("--check-config cannot be used with --ephemeral")
+        if (
+            len(line.values) == 1
+            and not line.rest
+            and not any(name.startswith("ETCD_") for name in os.environ)
+        ):
+            return check_config.run_for_service(_load)
         return check_config.run(partial(_load, arguments))
     return _start_ephemeral(arguments, early) if is_ephemeral else _start(arguments, early)
 
@@ -319,19 +326,6 @@ def _fall_back(config: Config, full: FullClusterError, log: Logger) -> int:
         {"fallback-proxy": config.discovery_fallback, "error": full},
     )
     return run_proxy(config, log)
-
-
-def default_host() -> str:
-    """Return the address of the interface with the default route, or an empty string if there is none.
-
-    Connecting a UDP socket sends nothing, but makes the kernel choose the address.
-    """
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        try:
-            probe.connect(("192.0.2.1", 9))  # TEST-NET-1 (RFC 5737)
-        except OSError:
-            return ""
-        return str(probe.getsockname()[0])
 
 
 if __name__ == "__main__":

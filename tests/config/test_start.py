@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import __version__
-from kvorum.main import default_host
+from kvorum.runtime.system.default_route import default_host
 from tests.support import process
 from tests.support.process import Member, Program
 

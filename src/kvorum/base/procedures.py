@@ -33,7 +33,8 @@ def rejoin_member(member: str) -> str:
     """Return how to give a member the cluster's data under a new ID, with self-repair."""
     return (
         f"Procedure rejoin-member for {member}: stop it, move its data directory away and keep it, and start"
-        " it once with --auto-join. Writes that only this member has are lost."
+        " it once with --auto-join. With kvorum.service, `kvorumutl host rejoin` does all that."
+        " Writes that only this member has are lost."
     )
 
 
@@ -53,6 +54,8 @@ def force_new_cluster(survivor: str) -> str:
         " --force-new-cluster, and give that flag to no other member. If its peer URL has changed, run"
         " `kvorumctl member update ID --peer-urls URL` for it. Others that have --auto-join, and its"
         f" current address in --initial-cluster, join when you start them. For each of the rest, {ADD_MEMBER}"
+        " With kvorum.service and self-repair, it is enough to stop all members, run `kvorumutl host"
+        " force-new-cluster` on the survivor and start it, and run `kvorumutl host rejoin` on the others."
         " Writes that only the other members had are lost."
     )
 
@@ -75,7 +78,8 @@ def restore_backup() -> str:
         " file. Move their data directories away and keep them, run `kvorumutl snapshot restore FILE"
         " --data-dir DATA_DIR --name NAME --initial-cluster MEMBERS --initial-cluster-token NEW_TOKEN"
         " --initial-advertise-peer-urls URL` for each, and start them. For an archive, use `kvorumutl archive"
-        " restore` with the same flags. The writes since the backup are lost."
+        " restore` with the same flags. With kvorum.service, `kvorumutl host restore` on each stopped host moves"
+        " the old files and supplies the flags. The writes since the backup are lost."
     )
 
 

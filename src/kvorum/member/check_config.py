@@ -32,13 +32,27 @@ from kvorum.state.auth.tokens import TokenOptionsError
 from kvorum.storage import layout
 from kvorum.telemetry.logging import WARN, Logger
 from kvorum.telemetry.redaction import shown_value, without_credentials
+lazy from kvorum.config.service import read_service
 lazy from kvorum.member.start.leftovers import check_leftovers
 
 _REFUSALS: Final = (ConfigError, FlagError, ListenError, OSError, SecurityError, TlsError, TokenOptionsError)
-_NOTHING_GIVEN: Final = (
-    "no settings were given, so only the defaults were checked. This command does not read a service's"
-    " kvorum.env: to check that, run it with systemd-run -p EnvironmentFile=/etc/kvorum/kvorum.env\n"
-)
+_NOTHING_GIVEN: Final = "no settings were given, so only the defaults were checked\n"
+
+
+def run_for_service(load: Callable[[list[str], Logger], Config]) -> int:
+    """Check the settings of this host's service, as its user and in its directory, or else the defaults."""
+    try:
+        service = read_service()
+    except ConfigError as error:
+        _say("error", str(error))
+        return 1
+    if service is None:
+        return run(partial(load, []))
+    _say("note", "no settings were given, so those of kvorum.service are checked")
+    os.environ.update(service.variables)
+    os.chdir(service.directory)
+    with service.as_user():
+        return run(partial(load, service.arguments))
 
 
 def run(load: Callable[[Logger], Config]) -> int:

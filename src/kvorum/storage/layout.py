@@ -46,6 +46,7 @@ RESTORED_PEERS_FILE: Final = "restored-peers"
 SKIP_REVISIONS_FILE: Final = "skip-revisions"
 V2_REPLACED_PREFIX: Final = "v2-replaced-"
 NEVER_SERVED_FILE: Final = "never-served"
+NEXT_START_FILE: Final = "next-start"
 SET_ASIDE: Final = "set-aside"
 ETCD_ORIGINAL: Final = "etcd-original"
 UNFINISHED_COMMAND_FILE: Final = "unfinished-command"
@@ -71,7 +72,8 @@ def unfinished(folder: Path) -> Path:
 
 def is_vacant(root: Path) -> bool:
     """Return whether a data directory is missing, empty, or has only the files of an unfinished command."""
-    own = {root / UNFINISHED_COMMAND_FILE, unfinished(root / MEMBER), root / LOST_AND_FOUND}
+    own = {root / name for name in (UNFINISHED_COMMAND_FILE, NEXT_START_FILE, LOST_AND_FOUND)}
+    own.add(unfinished(root / MEMBER))
     return not exists(root) or (is_dir(root) and own.issuperset(root.iterdir()))
 
 

@@ -77,9 +77,9 @@ class Archive:
         """Note that the member has a new log, which it gets from a running cluster."""
         self._log_written_ms, self._starts_empty = 0, False
 
-    async def obstacle_to_founding(self) -> str:
+    async def obstacle_to_founding(self, *, is_unattended: bool) -> str:
         """Return why an empty cluster must not begin beside this archive, or an empty text."""
-        store, is_unattended = self._store, self._config.auto_join
+        store = self._store
         try:
             async with asyncio.timeout(None if is_unattended else _LISTING_SECONDS):
                 timelines = await run_in_thread(partial(timelines_in, store))

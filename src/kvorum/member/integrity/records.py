@@ -8,6 +8,7 @@
 | ``member/retired`` | why the member must not start under its ID again | the files count as damaged |
 | ``member/rejoined`` | when the member joined empty, and in place of which ID | it counts as missing |
 | ``never-served`` | nothing: an operator confirms an empty member's ID with it | it counts all the same |
+| ``next-start`` | what ``kvorumutl host`` allows for one start (``NextStart``) | it counts as missing |
 
 Release 0.3.0 wrote two more, if it ran without self-repair. ``member/lost-log`` has the end of the entries
 that the member has lost, and ``member/restored-peers`` shows that it was restored.
@@ -23,6 +24,8 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from enum import StrEnum
+from pathlib import Path
 from threading import Lock
 from typing import Final, NamedTuple, final
 
@@ -75,6 +78,16 @@ class FileSystem:
     remove_tree: Callable[[str], None] = shutil.rmtree
     free_bytes: Callable[[str], int] = _free_bytes
     wall_clock: Callable[[], float] = time.time
+
+
+class NextStart(StrEnum):
+    """What an operator allows for one start. A flag would allow it again after the loss of the disk."""
+
+    FOUND_OR_JOIN = "found-or-join"
+    """As ``--auto-join`` with the state ``new``."""
+    JOIN = "join"
+    """As ``--auto-join`` with the state ``existing``."""
+    FORCE = "force-new-cluster"
 
 
 class FileCondition(NamedTuple):
@@ -148,6 +161,15 @@ class MemberRecords:
         """Whether an operator says that the ID has never served. Unlike a flag, that is lost with a disk."""
         return self.disk.exists(os.path.join(self._config.data_dir, layout.NEVER_SERVED_FILE))
 
+    def next_start(self) -> NextStart | None:
+        content = (
+            small_files.read_bytes(self.disk, Path(self._config.data_dir, layout.NEXT_START_FILE)) or b""
+        )
+        return next((one for one in NextStart if one.encode() == content.strip()), None)
+
+    def drop_next_start(self) -> None:
+        self._drop(layout.NEXT_START_FILE)
+
     def place(self) -> tuple[int, ...]:
         """Return a value that changes when another directory or volume takes the data directory's path."""
         with suppress(OSError):
@@ -157,8 +179,11 @@ class MemberRecords:
 
     def drop_confirmation(self) -> bool:
         """Delete the file ``never-served``, and return whether it existed."""
-        if exists := self.is_confirmed_new:
-            self.disk.unlink(os.path.join(self._config.data_dir, layout.NEVER_SERVED_FILE))
+        return self._drop(layout.NEVER_SERVED_FILE)
+
+    def _drop(self, name: str) -> bool:
+        if exists := self.disk.exists(path := os.path.join(self._config.data_dir, name)):
+            self.disk.unlink(path)
             self.disk.sync_dir(self._config.data_dir)
         return exists
 

@@ -13,7 +13,7 @@ from kvorum.member.integrity.advice import REPEATED_FORCE, refused
 from kvorum.member.integrity.comparison import entry_for
 from kvorum.member.integrity.exchange import NotAdmittedError, Responses
 from kvorum.member.integrity.plan_empty import LISTENING_AGE
-from kvorum.member.integrity.records import EmptyJoin, FileCondition, LastStart
+from kvorum.member.integrity.records import EmptyJoin, FileCondition, LastStart, NextStart
 from kvorum.member.integrity.shell import WAITING_PAUSE, IntegrityChecks, RetiredError
 from kvorum.member.integrity.states import WITH_RAFT, Action, DataState, Directory, Force, Observation, Wait
 from kvorum.member.integrity.status import STATUS_PATH, FileState, PeerStatus
@@ -38,6 +38,7 @@ _SETTLING: Final = 3.0
 """For so long, a directory that has changed must stay as it is before the member reads it."""
 
 _EMPTY: Final = (FileState.BLANK, FileState.MOVED)
+_STATES: Final[dict[NextStart | None, str]] = {NextStart.FOUND_OR_JOIN: "new", NextStart.JOIN: "existing"}
 
 
 @final
@@ -101,6 +102,8 @@ class StartCheck:
             if self._records.is_confirmed_new:
                 self._log.warn("an operator has confirmed that this member has never served")
             self._records.save_identity(LastStart(read.parts.member_id, read.condition, was_forced))
+            self._records.drop_next_start()
+            self._allow(None)
         except BaseException:
             self._close()
             raise
@@ -204,17 +207,35 @@ class StartCheck:
         self._attempt = _Attempt(has_missing_files=not (records.has_log and records.has_database))
         with suppress(OSError):  # the member starts all the same
             checks.empty_join = checks.set_aside.recent_empty_join()
-        if self._may_force and records.has_data:
-            self._may_force, self._attempt.force = False, self._meaning_of_force()
+        self._allow(request := records.next_start())
+        if request is NextStart.FORCE and records.has_data:
+            # If the start is refused, a restart must not force it at the first moment without a leader.
+            records.drop_next_start()
+            self._may_force, self._attempt.force = False, self._meaning_of_force(may_be_forgotten=False)
+        elif self._may_force and records.has_data:
+            self._may_force, self._attempt.force = False, self._meaning_of_force(may_be_forgotten=True)
         elif self._may_force:
             self._log.warn("--force-new-cluster has no effect without data; check --data-dir and its mount")
 
-    def _meaning_of_force(self) -> Force:
+    def _allow(self, request: NextStart | None) -> None:
+        """Use the flags that the file ``next-start`` stands for, or else the member's own."""
+        checks, flags = self._checks, self._flags
+        if request is not None:
+            self._log.info("kvorumutl has prepared this start", request=str(request))
+        state = _STATES.get(request)
+        checks.config = replace(
+            checks.config,
+            auto_join=flags.auto_join or state is not None,
+            initial_cluster_state=state or flags.initial_cluster_state,
+        )
+
+    def _meaning_of_force(self, *, may_be_forgotten: bool) -> Force:
         checks, read, last = self._checks, self._checks.read, self._records.identity()
         # Opening the files would either force them or fail where only a forced start succeeds.
         found = inspection.describe_remains(read.status, checks.config, self._records)
         has_moved = found.entry is not None and not found.is_at_listed_address
-        was_forced = last.was_forced and self._records.has_log  # a backup has been copied in since
+        # Without a log, a backup has been copied in since.
+        was_forced = may_be_forgotten and last.was_forced and self._records.has_log
         if was_forced and not (has_moved or last.condition.files is FileState.COPY):
             return Force.REPEATED
         read.status, read.at = replace(read.status, cluster_id=found.cluster_id), checks.time()

@@ -18,6 +18,7 @@ from kvorum.member.integrity.waiting import Waiting
 from kvorum.member.integrity.watch import Watch
 from kvorum.member.migrate import import_etcd_member
 from kvorum.member.start.bootstrap import Bootstrap, JoinedCluster, OpenedFiles
+from kvorum.member.start.catch_up_check import expect_members
 from kvorum.member.start.directories import make_private
 from kvorum.member.start.joining import find_members
 from kvorum.member.start.leftovers import check_leftovers
@@ -34,7 +35,7 @@ lazy from kvorum.member.start.listed_peers import check_name
 class Backups(Protocol):
     """The archive, which may have the data of a cluster whose members have all lost theirs."""
 
-    async def obstacle_to_founding(self) -> str: ...
+    async def obstacle_to_founding(self, *, is_unattended: bool) -> str: ...
     def has_joined(self) -> None: ...
 
 
@@ -109,6 +110,8 @@ class Opening:
         if joined is not None and self._backups is not None:
             self._backups.has_joined()
         parts = self.bootstrap.open(joined)
+        if config.force_new_cluster:
+            expect_members(config, ())
         if config.follows_peers:
             with ExitStack() as on_failure:
                 on_failure.callback(parts.close)
@@ -117,7 +120,9 @@ class Opening:
         return parts
 
     async def _archive_obstacle(self) -> str:
-        return "" if self._backups is None else await self._backups.obstacle_to_founding()
+        if self._backups is None:
+            return ""
+        return await self._backups.obstacle_to_founding(is_unattended=self.checks.config.auto_join)
 
     def _stop_serving(self) -> None:
         self.end_waiting()

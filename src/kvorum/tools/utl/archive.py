@@ -145,6 +145,8 @@ class PastMoment:
         """What was restored."""
         self.for_other_hosts = ""
         """How to restore the same state elsewhere, where a time may mean another one."""
+        self.same_state: list[str] = []
+        """The same as the arguments of a command."""
 
     def show_choice(self) -> None:
         """Print the revision that a time has selected."""
@@ -157,7 +159,9 @@ class PastMoment:
         done = replay.restore(files, self._span, self._target, path, ProgressLine, warn)
         self.description = f"revision {done.revision} at {time_text(done.time_ms)} of {files.url}"
         self.for_other_hosts = f"on the other hosts, give --to-revision {done.revision} for the same state"
+        self.same_state = [files.url, f"--to-revision={done.revision}"]
         if not self._ends_revision:
+            self.same_state = [files.url, f"--to-time={self._target}"]
             self.for_other_hosts = (
                 f"on the other hosts, give --to-time {self._target} for the same state. --to-revision"
                 f" {done.revision} may add later changes of users, leases or v2 keys, or a compaction"

@@ -16,8 +16,8 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 lazy import asyncio
@@ -30,6 +30,7 @@ from kvorum.base.presence import exists
 from kvorum.base.urls import Url, parse_cluster, parse_urls
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.cluster.membership import Cluster
 from kvorum.config.typos import member_name_problem
 from kvorum.member.migrate import new_cluster
 from kvorum.member.start import skip_request
@@ -175,6 +176,8 @@ class Restore:
     """How many revisions to skip after the backup's last one. By default, the first start decides that."""
     used_revisions: Sequence[tuple[int | None, int]] = ()
     """The IDs of earlier clusters, each with a revision that it has reached and that the bump must exceed."""
+    choose_members: Callable[[Sequence[MemberInfo]], str] | None = None
+    """Given the members in the backup, returns a list that replaces ``initial_cluster``."""
 
     def check(self) -> None:
         """Check the flags and the directories, but not the source. Raises BackupError."""
@@ -210,7 +213,8 @@ class Restore:
         try:
             for folder in (data.root, unfinished, snap, wal):
                 OsDisk().make_dirs(str(folder))
-            members, local = self._members(self._make_database(snap / layout.DATABASE_FILE))
+            contents = self._make_database(snap / layout.DATABASE_FILE)
+            members, local = self._with_chosen_members(snap / layout.DATABASE_FILE)._members(contents)
             self._make_new_cluster(str(snap / layout.DATABASE_FILE), members)
             new_cluster.make_log(wal, snap, members, local)
             if self.bump_revision is None:
@@ -226,6 +230,12 @@ class Restore:
                 raise _damaged(self.source, error) from error
             raise
         return local
+
+    def _with_chosen_members(self, database: Path) -> Restore:
+        if self.choose_members is None:
+            return self
+        with closing(Store.open(str(database), clock=time.monotonic, with_keys=False)) as store:
+            return replace(self, initial_cluster=self.choose_members(Cluster(0, 0, store).listed()))
 
     def _members(self, contents: str = "") -> tuple[list[MemberInfo], MemberInfo]:
         """Return the new cluster's members by ID, and the member of this directory."""

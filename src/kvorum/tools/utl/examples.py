@@ -32,5 +32,10 @@ EXAMPLES: Final = {
         "kvorumutl cert renew /etc/kvorum/tls/server.crt --certs-dir ca --days 90",
         "kvorumutl cert renew --certs-dir ca --ca",
     ),
+    "host install": ("kvorumutl host install ~/host1",),
+    "host restore": (
+        "kvorumutl host restore --to-time '2027-01-09 10:15'",
+        "kvorumutl host restore backup.db",
+    ),
     "completion": ("kvorumutl completion bash > kvorumutl.bash",),
 }

@@ -5,6 +5,7 @@ Each command imports its own modules, because those of all commands would take l
 
 import json
 import os
+import shlex
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -16,9 +17,10 @@ from typing import Any, Final
 from kvorum import ETCD_VERSION, __version__
 from kvorum.base.go_json import json_text
 from kvorum.base.golang import human_bytes
-from kvorum.base.presence import exists, is_dir
+from kvorum.base.presence import exists, is_dir, is_file
 from kvorum.base.urls import parse_urls
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
+from kvorum.config.settings import ConfigError
 from kvorum.features.archive.errors import ArchiveError
 from kvorum.member.migrate.member_folders import TakeoverError
 from kvorum.member.migrate.new_cluster import BumpError
@@ -42,6 +44,7 @@ from kvorum.tools.utl.datadir import DataDir, DataDirError
 from kvorum.tools.utl.examples import EXAMPLES
 from kvorum.tools.utl.piped_backup import backup_file, backup_name, is_piped
 from kvorum.tools.utl.reservation import describe, reserving
+from kvorum.tools.utl.setup.commands import HOST_COMMANDS, use_service
 lazy from kvorum.features.archive.catalogue import Target
 lazy from kvorum.features.archive.names import cluster_of
 lazy from kvorum.tools.cli.typed_time import parse_time
@@ -53,6 +56,7 @@ lazy from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
 lazy from kvorum.tools.utl.maintenance import check_migration, defragment, hash_file
 lazy from kvorum.tools.utl.prune import prune_options
 lazy from kvorum.tools.utl.repair.command import repair_options, run_repair
+lazy from kvorum.tools.utl.setup import recovery
 lazy from kvorum.tools.utl.status import read_status
 lazy from kvorum.tools.utl.stopped_member import check_log_alone, stopped_member
 lazy from kvorum.tools.utl.verify import verify_data_dir
@@ -66,12 +70,16 @@ _TROUBLE: Final = (
     DataDirError,
     BackupError,
     BumpError,
+    ConfigError,
     TakeoverError,
     BackendError,
     WalError,
     DamageError,
 )
 _LATEST: Final = "latest"
+_JOINS_LATER: Final = (
+    "this member was no voter at the time of the backup, so it will join the restored cluster"
+)
 _COMPACTED: Final = "mvcc: required revision has been compacted"
 _FUTURE: Final = "mvcc: required revision is a future revision"
 
@@ -85,7 +93,17 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int 
     level = WARN if command.run is _repair else INFO  # the notes would be about its temporary files
     restore = capture_standard_logging(Logger([FdOutput(2)], level=level, format=CONSOLE))
     try:
-        if command.run in (_verify, _repair, _defrag, _convert, _backup, _restore, _archive_restore):
+        use_service(command, line.words, params)
+        if command.run in (
+            _verify,
+            _repair,
+            _defrag,
+            _convert,
+            _backup,
+            _restore,
+            _archive_restore,
+            _host_restore,
+        ):
             require_64_bits()  # before they write anything; the others fail if they open a database
         with _reservation(command, line, params):
             return command.run(line.words, params)
@@ -524,43 +542,90 @@ def _archive_prune(words: Words, params: Params) -> int:
     return prune.run_prune(_url(words), params, as_json=_only(params, "simple", "json"))
 
 
-def _archive_restore_options() -> list[Flag]:
+def _moment_options() -> list[Flag]:
     return [
         Flag("to-revision", UINT, "", "restore the last state with this revision  [the last change]"),
         Flag("to-time", STRING, _LATEST, "stop at this time, such as '2026-12-29 10:15' or '10 minutes ago'"),
-        Flag("snapshot-file", STRING, "", "write a file as snapshot save does, in place of a directory"),
         *_identity_options(),
-        *_restore_options(),
     ]
 
 
-def _archive_restore(words: Words, params: Params) -> None:
-    """Restore a moment and print the result. An empty variable in a script must not mean the last change."""
-    file, time = params["snapshot_file"], params["to_time"]
+def _moment(url: str, params: Params) -> archive.PastMoment:
+    """Return the moment in the flags. An empty variable in a script must not mean the last change."""
+    time = params["to_time"]
     if params["to_revision"] == 0:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--to-revision must be at least 1")
-    if file and (params["data_dir"] or params["bump_revision"]):
-        raise CtlError(EXIT_BAD_ARGUMENTS, "give --data-dir and --bump-revision when you restore the file")
     if params["to_revision"] and time != _LATEST:
         raise CtlError(EXIT_ERROR, "give either --to-revision or --to-time")
     try:
         time_ms = 0 if time == _LATEST else parse_time(time, time_ns() // 1_000_000)
     except ValueError as error:
         raise CtlError(EXIT_ERROR, str(error)) from None
-    wanted = Target(params["to_revision"] or 0, time_ms)
-    moment = archive.find_moment(_url(words), wanted, params["archive_identity"])
+    return archive.find_moment(url, Target(params["to_revision"] or 0, time_ms), params["archive_identity"])
+
+
+def _archive_restore_options() -> list[Flag]:
+    file = Flag("snapshot-file", STRING, "", "write a file as snapshot save does, in place of a directory")
+    return [*_moment_options(), file, *_restore_options()]
+
+
+def _archive_restore(words: Words, params: Params) -> None:
+    """Restore a moment and print the result."""
+    file = params["snapshot_file"]
+    if file and (params["data_dir"] or params["bump_revision"]):
+        raise CtlError(EXIT_BAD_ARGUMENTS, "give --data-dir and --bump-revision when you restore the file")
+    if not words:
+        problem = "give the URL of the archive, or restore this host's member with kvorumutl host restore"
+        raise CtlError(EXIT_BAD_ARGUMENTS, problem)
+    moment = _moment(words[0], params)
     if file:
         moment.write_backup(Path(file))
         print(f"wrote {moment.description} to {file}")
     else:
         target = _restored_dir(params)
         restoration = _restoration(moment.make_database, target, params)
-        member = replace(
-            restoration, used_revisions=_used_revisions(_url(words), restoration.bump_revision)
-        ).run()
+        member = replace(restoration, used_revisions=_used_revisions(words[0], _bump(params))).run()
         print(f"restored {moment.description} to {target} for member {member.id:x}")
-        if not wanted.revision and "," in params["initial_cluster"]:
+        if not params["to_revision"] and "," in params["initial_cluster"]:
             print(moment.for_other_hosts, file=sys.stderr)
+
+
+def _host_restore_options() -> list[Flag]:
+    return [
+        *_moment_options(),
+        Flag("initial-cluster", STRING, "", "all members of the new cluster  [those in the backup]"),
+        Flag("initial-cluster-token", STRING, "", "a name for the new cluster  [derived from the backup]"),
+        _bump_option(),
+    ]
+
+
+def _host_restore(words: Words, params: Params) -> None:
+    """Restore the service's member from its archive, from another one, or from a snapshot file."""
+    host = recovery.this_host()
+    source = words[0] if words else host.config.archive_url
+    if not source:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "give a snapshot file, or the URL of an archive")
+    wanted = recovery.restoration(host.config, params, _bump(params))
+    with recovery.stopped(host):
+        if not (is_piped(source) or is_file(source)):
+            moment = _moment(source, params)
+            used = _used_revisions(source, _bump(params))
+            done = recovery.restore(host, replace(wanted, source=moment.make_database, used_revisions=used))
+            description, same = moment.description, moment.same_state
+        elif params["to_revision"] or params["to_time"] != _LATEST:
+            raise CtlError(EXIT_BAD_ARGUMENTS, "a snapshot file has only one moment; a time needs an archive")
+        else:
+            with backup_file(source, host.root, needs_checksum=True) as file:
+                # As in etcd, the contents of a file do not change the IDs, so old members would be accepted.
+                token = params["initial_cluster_token"] or f"restored-{read_backup(file).hash:x}"
+                done = recovery.restore(host, replace(wanted, source=file, initial_cluster_token=token))
+            description, same = backup_name(source), [source]
+    print(f"restored {description} {done}" if done else _JOINS_LATER)
+    for name in ("initial_cluster", "initial_cluster_token", "bump_revision"):
+        same += [f"--{name.replace('_', '-')}={params[name]}"] * (params[name] != "")
+    same += (f"--archive-identity={file}" for file in params["archive_identity"])
+    print(f"Every other host must get the same state:\n  kvorumutl host restore {shlex.join(same)}")
+    print("Then run on each host:\n  systemctl start --no-block kvorum")
 
 
 def _used_revisions(url: str, bump: int | None) -> list[tuple[int | None, int]]:
@@ -589,19 +654,20 @@ TOOL: Final = Tool(
         "cert": Group("Create, list and renew TLS certificates."),
         "cluster": Group("Write the certificates and settings of a secure cluster."),
         "dump": Group("Print the content of the files."),
+        "host": Group("Set up or recover the member of this host's kvorum.service."),
         "snapshot": Group("Inspect and restore backups."),
     },
     commands=(
-        _C("status", "DIRECTORY", "Print a member's revision, keys, size, hash and log.", _status,
+        _C("status", "[DIRECTORY]", "Print a member's revision, keys, size, hash and log.", _status,
            _directory_options),
-        _C("verify", "DIRECTORY", "Check all files, and say what to do about damage.", _verify,
+        _C("verify", "[DIRECTORY]", "Check all files, and say what to do about damage.", _verify,
            _directory_options),
         _C("repair", "DIRECTORY", "Repair the data of a member without peers, into a new directory.",
            _repair, _repair_options),
-        _C("dump wal", "DIRECTORY", "Print the write-ahead log of a Kvorum or etcd member.", _dump_wal,
+        _C("dump wal", "[DIRECTORY]", "Print the write-ahead log of a Kvorum or etcd member.", _dump_wal,
            _dump_wal_options),
-        _C("dump keys", "DIRECTORY", "Print the keys and values.", _dump_keys, _dump_keys_options),
-        _C("hashkv", "DIRECTORY|BACKUP|-", "Print the hash of the keys, as endpoint hashkv does.", _hashkv,
+        _C("dump keys", "[DIRECTORY]", "Print the keys and values.", _dump_keys, _dump_keys_options),
+        _C("hashkv", "[DIRECTORY|BACKUP|-]", "Print the hash of the keys, as endpoint hashkv does.", _hashkv,
            _hash_options),
         _C("defrag", "", "Free the disk space of deleted data.", _defrag, _defrag_options),
         _C("migrate", "", "Needed only for etcd's files; see convert.", _migrate, _migrate_options),
@@ -613,14 +679,17 @@ TOOL: Final = Tool(
            _snapshot_status),
         _C("snapshot restore", "BACKUP|-", "Restore a backup into the data directory of a new cluster.",
            _restore, _restore_options),
-        _C("archive list", "URL", "Print the revisions and times that can be restored.", _archive_list),
-        _C("archive verify", "URL", "Read all files, and name those that are damaged.", _archive_verify,
+        _C("archive list", "[URL]", "Print the revisions and times that can be restored.", _archive_list),
+        _C("archive verify", "[URL]", "Read all files, and name those that are damaged.", _archive_verify,
            _archive_verify_options),
         _C("archive prune", "URL", "Show or delete expired files, or old timelines.", _archive_prune,
            _prune_options),
-        _C("archive restore", "URL", "Restore a data directory or a backup to a point in time.",
+        _C("archive restore", "[URL]", "Restore a data directory or a backup to a point in time.",
            _archive_restore, _archive_restore_options),
         *CERT_COMMANDS,
+        *HOST_COMMANDS,
+        _C("host restore", "[URL|BACKUP|-]", "Restore the stopped member from its archive, or from a backup.",
+           _host_restore, _host_restore_options),
         _C("version", "", "Print the version.", _version),
         _C("completion", "bash|zsh|fish|powershell", "Print a shell completion script.", _completion),
     ),

@@ -66,7 +66,7 @@ def systemd_run(arguments):
 
 
 def systemctl(arguments):
-    flags, (verb, *units) = _parse(arguments, ("--now", "--no-block", "--signal", "-P"))
+    flags, (verb, *units) = _parse(arguments, ("--now", "--no-block", "--signal", "-P", "-p"))
     names = [unit.removesuffix(".service") for unit in units]
     return _finish(call("/run/init", {"verb": verb, "units": names, "flags": flags}))
 

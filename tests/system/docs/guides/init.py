@@ -195,6 +195,19 @@ class Service:
 SERVICES = {}
 
 
+def properties_of(service):
+    """Return what ``systemctl show`` prints of the properties that Kvorum's tools ask for."""
+    settings, (line,) = service.settings, service.settings["ExecStart"]
+    files = (f"{name.removeprefix('-')} (ignore_errors=yes)" for name in settings["EnvironmentFile"])
+    return (
+        f"ExecStart={{ path={line.split()[0]} ; argv[]={line} ; ignore_errors=no ; pid=0 }}\n"
+        f"Environment={' '.join(settings['Environment'])}\n"
+        + "".join(f"EnvironmentFiles={file}\n" for file in files)
+        + f"WorkingDirectory=\nUser={settings.get('User', '')}\n"
+        + f"LoadState=loaded\nActiveState={service.state}\n"
+    )
+
+
 def systemctl(verb, name, flags):
     """Do what the verb says to one unit. Return the exit status and the output."""
     unit, link = UNITS / f"{name}.service", WANTED / f"{name}.service"
@@ -203,9 +216,11 @@ def systemctl(verb, name, flags):
     service, said = SERVICES.setdefault(name, Service(name)), ""
     if verb == "show" and flags == {"-P": "Environment"}:
         return 0, " ".join(service.settings["Environment"]) + "\n"
+    if verb == "show":
+        return 0, properties_of(service)
     if verb == "enable" and not link.is_symlink():
         link.symlink_to(unit)
-        said = f"Created symlink {link} → {unit}.\n"
+        said = "" if "--quiet" in flags else f"Created symlink {link} → {unit}.\n"
     if verb == "disable" and link.is_symlink():
         link.unlink()
         said = f'Removed "{link}".\n'

@@ -4,7 +4,7 @@ import os
 import secrets
 import shlex
 import socket
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import timedelta
 from pathlib import Path
 from typing import Final
@@ -161,7 +161,7 @@ def _archive_settings(url: str, *, with_aws_keys: bool) -> dict[str, str]:
     return {"ETCD_ARCHIVE_URL": open_store(url).url, **variables}
 
 
-def _own_settings(name: str) -> Mapping[str, str]:
+def _own_settings(name: str) -> dict[str, str]:
     return {
         "ETCD_NAME": name,
         "ETCD_ADVERTISE_CLIENT_URLS": _url(name, 2379),

@@ -1,0 +1,111 @@
+"""This host's service: its state, its directories and its peers."""
+
+import asyncio
+import os
+import subprocess
+import sys
+from collections.abc import Iterable
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final, final
+
+from kvorum.base.presence import exists
+from kvorum.config.service import Service, read_service
+from kvorum.config.settings import Config
+from kvorum.member.integrity.records import FileSystem, MemberRecords, NextStart
+from kvorum.member.integrity.status import STATUS_PATH, PeerStatus, fingerprint
+from kvorum.member.security import Security, SecurityError
+from kvorum.member.start.joining import listed_peer_urls
+from kvorum.net.http1.client import HttpClient
+from kvorum.runtime.system.file_sync import make_folder
+from kvorum.runtime.system.mounts import wait_for_mounts
+from kvorum.storage import layout
+from kvorum.storage.ownership import hand_over
+from kvorum.storage.wal.disk import OsDisk
+from kvorum.telemetry.log_outputs import FdOutput
+from kvorum.telemetry.logging import CONSOLE, Logger
+from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
+from kvorum.tools.utl.cert.files import create_file
+
+_PEER_SECONDS: Final = 5.0
+
+
+def required_service() -> Service:
+    """Return the service, or raise CtlError."""
+    if service := read_service():
+        return service
+    raise CtlError(EXIT_ERROR, "this host has no kvorum.service; install the package, or run install-service")
+
+
+def systemctl(*words: str) -> None:
+    """Do something to the service. Raises CtlError."""
+    sys.stdout.flush()
+    if subprocess.call(["systemctl", *words, "kvorum"]):
+        raise CtlError(EXIT_ERROR, f"systemctl {' '.join(words)} kvorum failed; see journalctl -u kvorum")
+
+
+@final
+class Host:
+    """All methods may raise OSError."""
+
+    def __init__(self, service: Service, config: Config) -> None:
+        self.service: Final = service
+        self.config: Final = config
+        self.root: Final = Path(config.data_dir)
+        self.records: Final = MemberRecords(config, FileSystem(OsDisk()))
+        # Files that are written below a mount point would be hidden at the member's start.
+        wait_for_mounts(
+            (self.root, config.snap_path, config.wal_path), Logger([FdOutput(2)], format=CONSOLE).warn
+        )
+
+    def give(self, path: Path) -> None:
+        """Give a file or a folder to the member's user."""
+        user = self.service.user
+        hand_over(path, os.stat_result((0, 0, 0, 0, user.pw_uid, user.pw_gid, 0, 0, 0, 0)))
+
+    def make_folder(self, folder: Path) -> None:
+        """Create a folder and its missing parents for the member's user."""
+        missing = [each for each in (folder, *folder.parents) if not exists(each)]
+        make_folder(folder)
+        if missing:
+            self.give(missing[-1])
+
+    def ask_next_start(self, request: NextStart) -> None:
+        self.make_folder(self.root)
+        path = self.root / layout.NEXT_START_FILE
+        path.unlink(missing_ok=True)
+        create_file(path, f"{request}\n".encode(), 0o600)
+        self.give(path)
+
+    def statuses(self) -> list[PeerStatus]:
+        """Return the statuses of the members with this token that respond, which may include this one."""
+        known = [
+            *listed_peer_urls(self.config),
+            *self.records.peers()[0],
+            map(str, self.config.advertise_peer_urls),
+        ]
+        return asyncio.run(self._statuses(set[str]().union(*known)))
+
+    async def _statuses(self, urls: set[str]) -> list[PeerStatus]:
+        found: dict[int, PeerStatus] = {}
+
+        async def ask(url: str) -> None:
+            with suppress(OSError, ValueError):
+                response = await client.get(url, STATUS_PATH, timeout_seconds=_PEER_SECONDS)
+                if response.status == 200 and (status := PeerStatus.decode(response.body)).run:
+                    found[status.run] = status
+
+        try:
+            tls = Security(self.config, Logger(())).to_peers
+        except SecurityError as error:
+            raise CtlError(EXIT_ERROR, str(error)) from None
+        with closing(HttpClient(tls=tls)) as client:
+            await asyncio.gather(*map(ask, urls))
+            await asyncio.gather(
+                *map(ask, _listed_by(found.values()) - urls)
+            )  # the settings may lack members
+        return [one for one in found.values() if one.token == fingerprint(self.config.initial_cluster_token)]
+
+
+def _listed_by(statuses: Iterable[PeerStatus]) -> set[str]:
+    return {url for status in statuses for member in status.members for url in member.peer_urls}
