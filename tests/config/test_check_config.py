@@ -119,10 +119,10 @@ def test_the_command_of_the_upgrade_guide_checks_what_the_service_gets(tmp_path)
     steps = f"""# Check
 <!-- given hosts -->
 ```console
-[host1]# {command} || echo the file is missing
-...the file is missing
+[host1]# ln -s /mnt/late /etc/kvorum/kvorum.env; {command}; rm /etc/kvorum/kvorum.env
+error: cannot read the settings of kvorum.service: ...
 [host1]# echo 'ETCD_MAX_TXN_OPS=256' >/etc/kvorum/kvorum.env
-[host1]# {command.replace(">/dev/null", "2>&1 | grep -E '^(name|data-dir|max-txn-ops|note):'")}
+[host1]# {command.replace(">/dev/null", "2>&1 | grep -E '^(name:|data-dir:|max-txn-ops:|note: checking)'")}
 name: "host1" ...# variable ETCD_NAME
 data-dir: "/var/lib/kvorum/data" ...# variable ETCD_DATA_DIR
 max-txn-ops: 256 ...# variable ETCD_MAX_TXN_OPS

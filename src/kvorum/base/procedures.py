@@ -78,8 +78,8 @@ def restore_backup() -> str:
         " file. Move their data directories away and keep them, run `kvorumutl snapshot restore FILE"
         " --data-dir DATA_DIR --name NAME --initial-cluster MEMBERS --initial-cluster-token NEW_TOKEN"
         " --initial-advertise-peer-urls URL` for each, and start them. For an archive, use `kvorumutl archive"
-        " restore` with the same flags. With kvorum.service, `kvorumutl host restore` on each stopped host moves"
-        " the old files and supplies the flags. The writes since the backup are lost."
+        " restore` with the same flags. With kvorum.service, `kvorumutl host restore` on each stopped host"
+        " moves the old files and supplies the flags. The writes since the backup are lost."
     )
 
 
