@@ -12,6 +12,10 @@ REFERENCE = Path(__file__).resolve().parents[2] / "docs" / "reference"
 VARIABLES = (
     "Each of these flags has an environment variable: for example, `ETCDCTL_DIAL_TIMEOUT` sets "
     "`--dial-timeout`. Setting both a flag and its variable is an error.\n\n"
+    "`--client-dir` names a folder whose file `client.env` has such variables, with paths relative to the "
+    "folder. `kvorumutl cluster create` and `kvorumctl app add` write these folders. There is no default "
+    "folder. Flags and variables override the file by groups, so that two identities are never mixed: "
+    "the user, password and token; the certificate and key; and the endpoints and SRV domain.\n\n"
 )
 SHARED = ("backup", "snapshot restore")
 """The commands of kvorumutl whose flags other commands have as well."""

@@ -29,7 +29,7 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Arguments:
 
     Raises:
         ValueError: A variable has no valid value, ENDPOINTS is set but empty, PASSWORD is set without USER,
-            or DISCOVERY_SRV is set in place of ENDPOINTS.
+            or DISCOVERY_SRV or CLIENT_DIR is set in place of ENDPOINTS.
     """
     environment = {name: hidden(text) for name, text in environment.items() if name.startswith("ETCDCTL_")}
 
@@ -47,6 +47,8 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Arguments:
         arguments["endpoints"] = endpoints
     elif variable("DISCOVERY_SRV"):  # the default endpoint may belong to another cluster
         raise ValueError("the client does not support ETCDCTL_DISCOVERY_SRV; set ETCDCTL_ENDPOINTS")
+    elif variable("CLIENT_DIR"):
+        raise ValueError("the client does not read ETCDCTL_CLIENT_DIR; set the variables of its client.env")
     elif "ETCDCTL_ENDPOINTS" in environment:
         raise ValueError("ETCDCTL_ENDPOINTS is empty; set it to host:2379, or unset it for localhost:2379")
     if token := hidden(variable("AUTH_JWT_TOKEN")):

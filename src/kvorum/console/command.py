@@ -16,6 +16,7 @@ from kvorum.base.host_port import join_host_port, split_host_port
 from kvorum.client import from_environment
 from kvorum.client.address import parse_endpoints
 from kvorum.client.environment import Arguments
+from kvorum.config.client_dir import folder_variables
 from kvorum.config.flags import BOOL, DURATION, STRING, Flag, FlagError, Value, parse_command_line
 from kvorum.console import ROOT, limits
 from kvorum.console.clusters import ShownCluster
@@ -30,6 +31,7 @@ _ENDPOINTS: Final = Flag(
 )
 _CLUSTER_FLAGS: Final = (
     _ENDPOINTS,
+    Flag("client-dir", STRING, "", "Folder with the endpoints and certificates, as for kvorumctl."),
     Flag("cacert", STRING, "", "File with the CA certificates that verify the members' certificates."),
     Flag("cert", STRING, "", "Client certificate of the console, if the members require one."),
     Flag("key", STRING, "", "Private key for --cert."),
@@ -137,6 +139,8 @@ def _client_arguments(given: Mapping[str, Value], environment: Mapping[str, str]
     for flag in _CLUSTER_FLAGS:
         if flag.name in given:
             variables[f"ETCDCTL_{flag.name.upper().replace('-', '_')}"] = str(given[flag.name])
+    if (folder := variables.pop("ETCDCTL_CLIENT_DIR", None)) is not None:
+        variables |= folder_variables(folder, [name for name in variables if variables[name]])
     variables.pop("ETCDCTL_PASSWORD", None)  # each user logs in with the browser
     cluster = from_environment({name: text for name, text in variables.items() if text})
     cluster["endpoints"] = ",".join(  # with schemes, so that they can be compared with advertised URLs

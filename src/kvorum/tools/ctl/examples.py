@@ -3,6 +3,12 @@
 from typing import Final
 
 DETAILS: Final = {
+    "app add": """\
+Run it as root of the cluster, in the directory with the CA's key. It writes the
+folder NAME for `--client-dir`, with your endpoints and a certificate for one year,
+and creates a user and a role NAME that may read and write the keys with PREFIX.
+With `--json-gateway`, the certificate has no common name, and `client.env` has a
+random password. If the command is interrupted, repeat it.""",
     "lock": """\
 The command gets the lock's key in `ETCD_LOCK_KEY`, and a fencing token in
 `ETCD_LOCK_REV`.
@@ -99,6 +105,7 @@ EXAMPLES: Final = {
     "role get": ("kvorumctl role get editor",),
     "role grant-permission": ("kvorumctl role grant-permission editor readwrite /app/ --prefix",),
     "role revoke-permission": ("kvorumctl role revoke-permission editor /app/ --prefix",),
+    "app add": ("kvorumctl app add shop /shop/", "kvorumctl app add patroni /service/ --json-gateway"),
     "auth enable": ("kvorumctl auth enable --create-root",),
     "completion": ("kvorumctl completion bash > kvorumctl.bash",),
 }

@@ -28,6 +28,7 @@ class Session:
         before_dashes: int | None = None,
         *,
         given: frozenset[str] = frozenset(),
+        from_folder: frozenset[str] = frozenset(),
     ) -> None:
         self._settings: Final = settings
         self.before_dashes: Final = before_dashes
@@ -35,6 +36,8 @@ class Session:
         self.streams: Final = streams
         self.given: Final = given
         """The keys of the flags that were given."""
+        self.from_folder: Final = from_folder
+        """Those of them that ``--client-dir`` has given."""
         self._client: Client | None = None
 
     @cached_property

@@ -45,6 +45,7 @@ class Settings(NamedTuple):
     """Largest request to send, or 0 for no limit but the server's."""
     max_recv_bytes: int = 0
     """Largest response to accept, or 0 for no limit."""
+    client_dir: str = ""
     server_name: str = ""
     """The host name that the server's certificate must have. Empty means the endpoint's host."""
 
@@ -59,6 +60,7 @@ def global_options() -> list[Flag]:
     """Return new options for etcdctl's global flags."""
     return [
         Flag("endpoints", LIST, "", "comma-separated gRPC endpoints  [127.0.0.1:2379]"),
+        Flag("client-dir", STRING, "", "folder whose client.env has defaults for these flags (Kvorum only)"),
         Flag("debug", BOOL, "false", "print the flags in use"),
         Flag("write-out", STRING, "simple", "output: fields, json, protobuf, simple or table", short="w"),
         Flag("hex", BOOL, "false", "print byte strings in hexadecimal"),

@@ -6,6 +6,7 @@ from typing import Final
 from kvorum.tools.cli.tool import Command, Group, Options
 lazy from kvorum.tools.ctl.commands import (
     about,
+    apps,
     check,
     endpoints,
     keys,
@@ -32,6 +33,7 @@ GROUPS: Final = {
     "check": Group("Run a load test against the cluster."),
     "user": Group("Manage users."),
     "role": Group("Manage roles for role-based access control (RBAC)."),
+    "app": Group("Give applications access to the cluster."),
     "auth": Group("Enable or disable authentication."),
 }
 
@@ -157,6 +159,8 @@ COMMANDS: Final = (
        lambda: users.run_role_grant_permission, lambda: users.permission_options()),
     _C("role revoke-permission", "ROLE KEY [RANGE_END]", "Revoke a permission from a role.",
        lambda: users.run_role_revoke_permission, lambda: users.permission_options()),
+    _C("app add", "NAME PREFIX", "Give an application a certificate, a user and a prefix.",
+       lambda: apps.run_add, lambda: apps.add_options()),
     _C("auth enable", "", "Enable authentication.",
        lambda: users.run_auth_enable, lambda: users.enable_options()),
     _C("auth disable", "", "Disable authentication.", lambda: users.run_auth_disable),

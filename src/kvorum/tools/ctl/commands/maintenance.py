@@ -53,10 +53,9 @@ def run_snapshot_save(session: Session, words: Words, params: Params) -> None:
         raise CtlError(EXIT_BAD_ARGUMENTS, "snapshot save expects one argument <filename>")
     endpoints = session.settings.endpoints
     if len(endpoints) != 1:
-        raise CtlError(
-            EXIT_INTERRUPTED,
-            f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]",
-        )
+        problem = f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]"
+        advice = f"; add --endpoints={endpoints[0]}" if "endpoints" in session.from_folder else ""
+        raise CtlError(EXIT_INTERRUPTED, problem + advice)
     path = "" if params["stdout"] else os.fsdecode(words[0])
     is_stdout = params["stdout"] or names_stdout(path)
     if is_stdout and sys.stdout.isatty():

@@ -5,15 +5,26 @@ Source of behaviour: etcdctl ``command/user_command.go``, ``role_command.go``, `
 """
 
 import secrets
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from google.protobuf.message import Message
 
 from kvorum.base.key_range import prefix_end
+from kvorum.base.presence import is_file
 from kvorum.config.flags import BOOL, STRING, Flag
-from kvorum.errors import ERR_AUTH_FAILED, ERR_ROLE_ALREADY_EXIST, ERR_ROOT_ROLE_NOT_EXIST
+from kvorum.errors import (
+    DEADLINE_EXCEEDED,
+    ERR_AUTH_FAILED,
+    ERR_ROLE_ALREADY_EXIST,
+    ERR_ROOT_ROLE_NOT_EXIST,
+    ERR_USER_EMPTY,
+    PERMISSION_DENIED,
+    UNAVAILABLE,
+)
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, UserAddOptions
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
@@ -22,6 +33,9 @@ from kvorum.tools.ctl.commands.keys import Params, Words, refuse_empty_prefix
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
 lazy from kvorum.diagnosis.inspect import vitals
+lazy from kvorum.net.tls.certificate import Certificate
+lazy from kvorum.net.tls.pem import blocks_of
+lazy from kvorum.tools.ctl.commands.inspection import doctor
 
 _ROOT: Final = "root"
 _V2_STAYS_OPEN: Final = (
@@ -33,6 +47,13 @@ _ROOT_IS_KEPT: Final = (
     "the user root exists with another password, so authentication stays disabled; give that password, or"
     " change it with `user passwd root`"
 )
+_NEEDS_ROOT: Final = "--create-root needs --user root and a password that is not empty, or root's certificate"
+_CERTIFICATE_IS_IGNORED: Final = (
+    "the member does not take the certificate for root, so authentication stays disabled; connect directly to"
+    " a member with --client-cert-auth, or give root a password with --user root"
+)
+_START_SECONDS: Final = 60
+"""How long members may take to form their cluster."""
 _NO_END: Final = b"\0"
 
 
@@ -61,7 +82,7 @@ def permission_options() -> list[Flag]:
 
 
 def enable_options() -> list[Flag]:
-    text = "first give root the password of --user root, unless it has a password (Kvorum only)"
+    text = "first create root, with the password of --user root or for root's certificate (Kvorum only)"
     return [Flag("create-root", BOOL, "false", text)]
 
 
@@ -252,7 +273,10 @@ def _range(key: bytes, end: bytes) -> str:
 
 def run_auth_enable(session: Session, words: Words, params: Params) -> None:
     """Enable the check of permissions. Create the role of the user ``root`` if it is missing."""
-    if params["create_root"]:
+    by_certificate = params["create_root"] and session.settings.cert and not session.settings.user
+    if by_certificate:
+        _create_root_for_certificate(session)
+    elif params["create_root"]:
         _create_root(session)
     is_v2_open = _v2_ignores_auth(session)  # afterwards, this caller may lack the permission to ask
     try:
@@ -265,6 +289,41 @@ def run_auth_enable(session: Session, words: Words, params: Params) -> None:
     session.printer.line("Authentication Enabled")
     if is_v2_open:
         session.streams.error(_V2_STAYS_OPEN)
+    if by_certificate:
+        session.streams.error(f"Next, check the cluster:\n  {doctor.shell_of(session).ctl('doctor')}\n")
+
+
+def _create_root_for_certificate(session: Session) -> None:
+    """Enable authentication if the session's certificate then identifies root, who needs no password."""
+    _ = session.client  # it reports a file that is no certificate
+    if is_file(path := Path(session.settings.cert)):  # a pipe can be read only once
+        leaf = next(block.der for block in blocks_of(path.read_bytes()) if "CERTIFICATE" in block.kind)
+        if Certificate.parse(leaf).common_name != _ROOT:
+            raise CtlError(EXIT_BAD_ARGUMENTS, f"the common name in {path} is not root; {_NEEDS_ROOT}")
+    if _first_status(session).enabled:
+        return
+    if _ROOT not in session.call("Auth/UserList", pb.AuthUserListRequest(), pb.AuthUserListResponse).users:
+        request = pb.AuthUserAddRequest(name=_ROOT, options=UserAddOptions(no_password=True))
+        session.call("Auth/UserAdd", request, pb.AuthUserAddResponse)
+    _try_root(session, "")
+
+
+def _first_status(session: Session) -> pb.AuthStatusResponse:
+    """Wait for members that have only just been started, unless ``--command-timeout`` sets the limit."""
+    end = time.monotonic() + (0 if "command_timeout" in session.given else _START_SECONDS)
+    while True:
+        try:
+            return session.call("Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse)
+        except CallError as error:
+            if error.status not in (DEADLINE_EXCEEDED, UNAVAILABLE):
+                raise
+            problem = f"the cluster is not ready: {error.message}{session.client.unreachable()}"
+        if time.monotonic() >= end:
+            raise CtlError(
+                EXIT_ERROR, f"{problem}; see `systemctl status kvorum` on each host, and try again"
+            )
+        session.streams.error(f"Waiting, because {problem}\n")
+        time.sleep(1)
 
 
 def _create_root(session: Session) -> None:
@@ -274,7 +333,7 @@ def _create_root(session: Session) -> None:
     """
     password = session.settings.password
     if session.settings.user != _ROOT or not password:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "--create-root needs --user root and a password that is not empty")
+        raise CtlError(EXIT_BAD_ARGUMENTS, _NEEDS_ROOT)
     if session.call("Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse).enabled:
         return
     exists = _ROOT in session.call("Auth/UserList", pb.AuthUserListRequest(), pb.AuthUserListResponse).users
@@ -282,7 +341,7 @@ def _create_root(session: Session) -> None:
         return
     session.streams.passwords.confirm(_ROOT, password)
     if exists:
-        _delete_user(session, _ROOT)  # a user that was added with --no-password cannot get one
+        delete_user(session, _ROOT)  # a user that was added with --no-password cannot get one
     _add_admin(session, _ROOT, password)
 
 
@@ -290,7 +349,8 @@ def _try_root(session: Session, password: str) -> bool:
     """Enable authentication if root has this password. Return False if it has none, or raise CtlError.
 
     Members check a password only while authentication is enabled. So a temporary user with the role root,
-    whose password only this process knows, disables it again after a failure.
+    whose password only this process knows, disables it again after a failure. Without a password, this
+    tries the session's certificate.
     """
     name, secret = f"create-root-{secrets.token_hex(4)}", secrets.token_hex(16)
     _add_admin(session, name, secret)
@@ -299,18 +359,25 @@ def _try_root(session: Session, password: str) -> bool:
         try:
             _grant_root(session, _ROOT)
             session.call("Auth/AuthEnable", pb.AuthEnableRequest(), pb.AuthEnableResponse)
-            request = pb.AuthenticateRequest(name=_ROOT, password=password)
-            admin.call("Auth/Authenticate", request, pb.AuthenticateResponse)
+            if password:
+                request = pb.AuthenticateRequest(name=_ROOT, password=password)
+                admin.call("Auth/Authenticate", request, pb.AuthenticateResponse)
+            else:
+                session.call("Auth/UserList", pb.AuthUserListRequest(), pb.AuthUserListResponse)
             works = True
         except CallError as error:
             if error.details == ERR_AUTH_FAILED.message:
                 raise CtlError(EXIT_ERROR, _ROOT_IS_KEPT) from None
+            if not password and (
+                error.status == PERMISSION_DENIED or error.details == ERR_USER_EMPTY().message
+            ):
+                raise CtlError(EXIT_ERROR, _CERTIFICATE_IS_IGNORED) from None
             if _NOTHING_TO_COMPARE not in error.details:
                 raise
         finally:
             if not works:  # also after a signal or a timeout
                 admin.call("Auth/AuthDisable", pb.AuthDisableRequest(), pb.AuthDisableResponse)
-            _delete_user(admin, name)
+            delete_user(session if works and not password else admin, name)
     return works
 
 
@@ -320,7 +387,7 @@ def _add_admin(session: Session, name: str, password: str) -> None:
     _grant_root(session, name)
 
 
-def _delete_user(caller: Session | Client, name: str) -> None:
+def delete_user(caller: Session | Client, name: str) -> None:
     caller.call("Auth/UserDelete", pb.AuthUserDeleteRequest(name=name), pb.AuthUserDeleteResponse)
 
 

@@ -14,7 +14,6 @@ from kvorum.tools.cli.terminal import coloured
 from kvorum.tools.ctl.client import tls_of
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
-from kvorum.tools.ctl.settings import Settings
 
 
 def run_doctor(session: Session, words: Words, params: Params) -> None:
@@ -26,18 +25,20 @@ def run_doctor(session: Session, words: Words, params: Params) -> None:
     tls = tls_of(settings) if any(address.secured for address in client.addresses) else None
     client.allow_mixed_clusters()
     facts = client.run(gather(client.before_login(), client.addresses, tls))
-    report = judge(facts, _shell(settings))
+    report = judge(facts, shell_of(session))
     for line in [json.dumps(report.as_json())] if form == "json" else _lines(report):
         session.printer.line(line)
     if report.needs_action:
         raise CtlError(EXIT_ERROR)
 
 
-def _shell(settings: Settings) -> Shell:
+def shell_of(session: Session) -> Shell:
     """Return the flags that reach the same cluster from the same shell, without those that it has set."""
+    settings = session.settings
     endpoints = ",".join(settings.endpoints)
     flags = {
-        "endpoints": "" if endpoints == "127.0.0.1:2379" else endpoints,
+        "endpoints": "" if endpoints == "127.0.0.1:2379" and not settings.client_dir else endpoints,
+        "client-dir": settings.client_dir,
         "cacert": settings.cacert,
         "cert": settings.cert,
         "key": settings.key,
@@ -46,7 +47,8 @@ def _shell(settings: Settings) -> Shell:
         "insecure-skip-tls-verify": "true" if settings.insecure_skip_tls_verify else "",
     }
     variables = with_variable(flags)
-    return Shell({name: value for name, value in flags.items() if name not in variables}, variables)
+    known = variables | {key.replace("_", "-") for key in session.from_folder}
+    return Shell({name: value for name, value in flags.items() if name not in known}, variables)
 
 
 def _lines(report: Diagnosis) -> Iterator[str]:
