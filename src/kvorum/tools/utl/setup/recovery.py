@@ -32,7 +32,7 @@ from kvorum.tools.utl.setup.host import Host, required_service, systemctl
 _STAGED: Final = "restoring"
 _STAGED_WAL: Final = "restoring-wal"
 _OWN_FILES: Final = (
-    layout.NEXT_START_FILE, layout.UNFINISHED_COMMAND_FILE, layout.SET_ASIDE, layout.MEMBER,
+    layout.UNFINISHED_COMMAND_FILE, layout.SET_ASIDE, layout.MEMBER,
     layout.MEMBER + layout.CONVERTED_SUFFIX, layout.MEMBER + layout.UNFINISHED_SUFFIX,
 )  # fmt: skip
 
@@ -220,6 +220,7 @@ def _old_files(host: Host) -> dict[Path, list[Path]]:
 
 def _set_aside(host: Host) -> None:
     _require_stopped()
+    host.records.drop_next_start()
     for folder, paths in _old_files(host).items():
         host.make_folder(folder)
         _move(paths, folder)
