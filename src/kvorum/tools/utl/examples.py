@@ -32,5 +32,6 @@ EXAMPLES: Final = {
         "kvorumutl cert renew /etc/kvorum/tls/server.crt --certs-dir ca --days 90",
         "kvorumutl cert renew --certs-dir ca --ca",
     ),
+    "cert rotate-ca": ("kvorumutl cert rotate-ca trust --certs-dir ca",),
     "completion": ("kvorumutl completion bash > kvorumutl.bash",),
 }

@@ -112,3 +112,25 @@ def test_a_cluster_recovers_without_a_restart_after_everything_has_expired(cert,
             with closing(Client(member.endpoint, credentials=credentials())) as client:
                 assert client.get(b"colour") == b"green"
             check_clients(member)
+
+
+@pytest.mark.slow
+def test_a_rotation_names_the_hosts_that_are_behind(cert, created, tmp_path):
+    with running(tmp_path, [process.kvorum()] * 3) as cluster:
+        for member in cluster.members:
+            Path(member.name, "kvorum.env").write_text(
+                f"ETCD_ADVERTISE_CLIENT_URLS={member.url}\nETCD_INITIAL_ADVERTISE_PEER_URLS={member.peer_url}\n"
+            )
+        # The members run on these files, and the operator has a copy.
+        Path().copy(tmp_path / "copy")
+        last = cluster.members[-1]
+        for done, due in (("trust", "reissue"), ("reissue", "finish")):
+            cert(f"rotate-ca {done} --certs-dir ../copy")
+            for file in sorted((tmp_path / "copy").glob("m?/*.*")):
+                if not (file.parent.name == last.name and file.name.startswith("peer")):
+                    file.copy_into(file.parent.name)
+            error = cert(f"rotate-ca {due} --certs-dir ../copy", refused=f"m3: {last.peer_url}: ").stderr
+            assert error.count("https:") == 1
+            for file in (tmp_path / "copy/m3").iterdir():
+                file.copy_into("m3")
+        cert("rotate-ca finish --certs-dir ../copy")

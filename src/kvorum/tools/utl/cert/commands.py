@@ -12,6 +12,7 @@ lazy from kvorum.tools.utl.cert.create import create_clients, create_members, cr
 lazy from kvorum.tools.utl.cert.files import read_pipe
 lazy from kvorum.tools.utl.cert.listing import print_list
 lazy from kvorum.tools.utl.cert.renew import renew
+lazy from kvorum.tools.utl.cert.rotate import rotate
 lazy from kvorum.tools.utl.setup.cluster import add_host, create_cluster
 
 _CENTURY_DAYS: Final = 36525
@@ -41,6 +42,11 @@ def _renew_options() -> list[Flag]:
         Flag("days", UINT, "", "the lifetime of the certificates, except the CAs  [the previous lifetime]"),
         Flag("ca", BOOL, "false", "also extend the CAs, which keep their names and keys"),
     ]
+
+
+def _rotate_options() -> list[Flag]:
+    usage = "do not ask the hosts whether they have the files of the previous phase"
+    return [_DIRECTORY, Flag("skip-host-check", BOOL, "false", usage)]
 
 
 def _lifetime(params: Mapping[str, Any]) -> timedelta:
@@ -97,6 +103,11 @@ def _renew(words: Sequence[str], params: Mapping[str, Any]) -> None:
     renew(Path(params["certs_dir"]), paths, lifetime, extends_cas=params["ca"])
 
 
+def _rotate(words: Sequence[str], params: Mapping[str, Any]) -> None:
+    _check(words, params)
+    rotate(Path(params["certs_dir"]), " ".join(words), checks_hosts=not params["skip_host_check"])
+
+
 CERT_COMMANDS: Final = (
     Command("cluster create", "HOST[,ADDRESS...]...",
             "Write a folder with certificates and settings for each host, and one for the administrator.",
@@ -114,4 +125,6 @@ CERT_COMMANDS: Final = (
             lambda: [_DIRECTORY]),
     Command("cert renew", "[PATH...]", "Renew certificates with the same names and keys.", _renew,
             _renew_options),
+    Command("cert rotate-ca", "trust|reissue|finish",
+            "Replace the CAs and all keys in three phases, without a restart.", _rotate, _rotate_options),
 )  # fmt: skip

@@ -56,7 +56,7 @@ def member_folders(directory: Path, members: Sequence[str], lifetime: timedelta)
             certificate, key = authority.issue(name, addresses, lifetime)
             check_ca_expiry(authority.certificate, certificate)
             files |= _pair(directory / name / port, certificate, key)
-            files[directory / name / f"{ca_name}.crt"] = _pem(*trusted)
+            files[directory / name / f"{ca_name}.crt"] = pem(*trusted)
     return files
 
 
@@ -74,7 +74,7 @@ def create_proxies(directory: Path, proxies: Sequence[str], lifetime: timedelta)
         check_ca_expiry(authority.certificate, certificate)
         files |= _pair(directory / name / "proxy", certificate, key)
         if not exists(directory / name / "ca.crt"):  # a proxy may share the host of a member
-            files[directory / name / "ca.crt"] = _pem(*read_chain(directory / "ca.crt"))
+            files[directory / name / "ca.crt"] = pem(*read_chain(directory / "ca.crt"))
     write_files(files)
 
 
@@ -109,7 +109,7 @@ def client_folder(
         assert isinstance(signer, PrivateKey)
         authority = Authority(ChainLink(blocks_of(trusted)[0].der), signer)
     else:
-        authority, trusted = _read_authority(directory, "ca"), _pem(*read_chain(directory / "ca.crt"))
+        authority, trusted = _read_authority(directory, "ca"), pem(*read_chain(directory / "ca.crt"))
     certificate, key = authority.issue(user, [], lifetime, names_user="ETCDCTL_PASSWORD" not in variables)
     check_ca_expiry(authority.certificate, certificate)
     paths = {"ETCDCTL_CACERT": "ca.crt", "ETCDCTL_CERT": f"{user}.crt", "ETCDCTL_KEY": f"{user}.key"}
@@ -168,15 +168,16 @@ def _read_authority(directory: Path, name: str) -> Authority:
     raise CtlError(EXIT_ERROR, f"{key_path} is encrypted, or is not the key of a CA in {path}")
 
 
-def _pem(*certificates: ChainLink) -> bytes:
+def pem(*certificates: ChainLink) -> bytes:
     return b"".join(Block("CERTIFICATE", certificate.der).text for certificate in certificates)
 
 
+def key_pem(key: PrivateKey) -> bytes:
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+
+
 def _pair(stem: Path, certificate: ChainLink, key: PrivateKey) -> dict[Path, bytes]:
-    return {
-        Path(f"{stem}.crt"): _pem(certificate),
-        Path(f"{stem}.key"): key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
-    }
+    return {Path(f"{stem}.crt"): pem(certificate), Path(f"{stem}.key"): key_pem(key)}
 
 
 def write_files(files: dict[Path, bytes]) -> None:

@@ -150,10 +150,17 @@ def read_chain(path: Path) -> list[ChainLink]:
 def read_keys(path: Path) -> Iterator[PrivateKey]:
     """Yield the unencrypted private keys in a file or directory."""
     for file in find(path):
-        for block in blocks_of(_content(file, (".key", ".pem"))):
-            with suppress(ValueError, TypeError, UnsupportedAlgorithm):
-                if isinstance(key := load_der_private_key(block.der, None), PrivateKey):
-                    yield key
+        yield from keys_in(file).values()
+
+
+def keys_in(file: Path) -> dict[bytes, PrivateKey]:
+    """Return the unencrypted private keys in a file, by their DER."""
+    found = {}
+    for block in blocks_of(_content(file, (".key", ".pem"))):
+        with suppress(ValueError, TypeError, UnsupportedAlgorithm):
+            if isinstance(key := load_der_private_key(block.der, None), PrivateKey):
+                found[block.der] = key
+    return found
 
 
 def read_revocation_lists(path: Path) -> Iterator[x509.CertificateRevocationList]:

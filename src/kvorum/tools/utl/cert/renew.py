@@ -29,7 +29,7 @@ def renew(directory: Path, paths: Sequence[Path], lifetime: timedelta | None, *,
     """Renew the certificates in ``paths`` with the CAs in ``directory``. Raises CtlError and OSError."""
     files.report_other_files(paths)
     chosen, stored = files.read_certificates(paths), files.certificates_in(directory)
-    renewal = _Renewal(directory, stored | chosen, _revoked_keys([directory, *paths], stored | chosen))
+    renewal = _Renewal(directory, stored | chosen, revoked_keys([directory, *paths], stored | chosen))
     if extends_cas:
         renewal.extend_cas(chosen, paths)
     renewal.renew_leaves(chosen, paths, lifetime)
@@ -199,7 +199,7 @@ def _renewing(path: Path) -> Iterator[None]:
         raise CtlError(EXIT_ERROR, f"cannot renew {path}: {error}; no file was changed") from None
 
 
-def _revoked_keys(paths: Sequence[Path], current: Mapping[Path, list[ChainLink]]) -> set[bytes]:
+def revoked_keys(paths: Sequence[Path], current: Mapping[Path, list[ChainLink]]) -> set[bytes]:
     """Return the public keys of the revoked certificates, including those that a renewal has replaced."""
     revoked: set[tuple[bytes, int]] = set()
     for crl in (crl for path in set(paths) for crl in files.read_revocation_lists(path)):

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from kvorum.net.tls.der import BIT_STRING, EXTENSIONS_TAG, SEQUENCE, fields, filled
-from kvorum.net.tls.trust.chain_link import ChainLink
+from kvorum.net.tls.trust.chain_link import SHORTEST_RSA_BITS, ChainLink
 
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
 type _Extensions = list[tuple[x509.ExtensionType, bool]]
@@ -77,6 +77,12 @@ class Authority:
         extensions = dict([key_identifier, *_body(old).extensions.items(), *replaced])
         return _sign(new._replace(issuer=old.issuer, subject=old.subject, extensions=extensions), self.key)
 
+    def reissue(self, old: ChainLink, key: PrivateKey) -> ChainLink:
+        """Return a certificate like one of another CA, for a new key."""
+        new = _draft(x509.Name([]), key.public_key(), _lifetime(old), [(self._identifier(), False)], self.key)
+        new = new._replace(issuer=self.certificate.subject, subject=old.subject)
+        return _sign(new._replace(extensions=_body(old).extensions | new.extensions), self.key)
+
     def extend(self, old: ChainLink) -> ChainLink:
         """Return this root CA, or a CA that it has issued, with new dates.
 
@@ -97,6 +103,12 @@ class Authority:
         if stated := self.certificate.extension(x509.SubjectKeyIdentifier):
             return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(stated)
         return x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
+
+
+def new_key(old: ChainLink) -> PrivateKey:
+    """Return a key to replace a certificate's. RSA stays RSA, because --cipher-suites may require it."""
+    bits = old.rsa_bits and max(old.rsa_bits, SHORTEST_RSA_BITS)
+    return rsa.generate_private_key(65537, bits) if bits else ec.generate_private_key(ec.SECP256R1())
 
 
 def new_authority(name: str) -> Authority:
