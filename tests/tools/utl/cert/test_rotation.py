@@ -21,7 +21,10 @@ KILLED = """
 import itertools, os, sys
 from kvorum.tools.utl.main import main
 renames = itertools.count(1)
-sys.addaudithook(lambda event, _: event == "os.rename" and next(renames) == int(sys.argv[2]) and os.kill(os.getpid(), 9))
+def kill(event, arguments):
+    if event == "os.rename" and next(renames) == int(sys.argv[2]):
+        os.kill(os.getpid(), 9)
+sys.addaudithook(kill)
 main(["cert", "rotate-ca", sys.argv[1], "--skip-host-check"])
 """
 

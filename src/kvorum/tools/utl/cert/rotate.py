@@ -80,7 +80,8 @@ def _authorities(
         if not chain and (name == "ca" or any(path.name == f"{name}.crt" for path in found)):
             remedy = "run this in the directory with the CAs, or copy the file there from a host"
             raise CtlError(EXIT_ERROR, f"{directory.absolute() / name}.crt is missing; {remedy}")
-    new, old = {}, {}
+    new: dict[str, Authority] = {}
+    old: dict[bytes, Authority] = {}
     for name in filter(chains.get, chains):
         if not exists(path := directory / _STATE / "new" / f"{name}.pem"):
             # OpenSSL confuses two CAs with one name.
