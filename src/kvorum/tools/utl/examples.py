@@ -37,5 +37,6 @@ EXAMPLES: Final = {
         "kvorumutl host restore --to-time '2027-01-09 10:15'",
         "kvorumutl host restore backup.db",
     ),
+    "cert rotate-ca": ("kvorumutl cert rotate-ca trust --certs-dir ca",),
     "completion": ("kvorumutl completion bash > kvorumutl.bash",),
 }
