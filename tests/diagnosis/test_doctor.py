@@ -83,6 +83,25 @@ def test_the_level_of_a_fact(facts, level, check):
     assert found(member(1, **facts)) == ([(level, check, "m1")] if level else [])
 
 
+@pytest.mark.parametrize(
+    ("subject", "is_enabled", "warns"),
+    [("CN=root", False, True), ("CN=root", True, False), ("CN=kube-etcd-healthcheck-client", False, False)],
+)
+def test_the_certificate_of_root_without_authentication_is_a_warning(subject, is_enabled, warns):
+    members = [member(n, is_kvorum=True, is_root=True, is_auth_enabled=is_enabled) for n in (1, 2, 3)]
+    own = [CertificateExpiry("caller", "root.crt", subject, NOW + 300 * 86400)]
+    findings = judge(Facts(NOW, members, own), Shell()).findings
+    expected = [("warning", "access", ["kvorumctl auth enable --create-root"])]
+    assert [(one.level, one.kind, one.commands) for one in findings] == expected * warns
+
+
+@pytest.mark.parametrize("max_lag", [0, 5])
+def test_an_all_clear_says_if_it_does_not_cover_backups(max_lag):
+    judged = report(*(member(n, is_kvorum=True, archive_max_lag_seconds=max_lag) for n in (1, 2, 3)))
+    assert not judged.findings
+    assert any("backups" in one.checks for one in judged.unchecked) == (not max_lag)
+
+
 def test_the_quorum_counts_only_voters_and_blames_no_hidden_member():
     assert report().can_lose == 1
     learner = report(member(1), member(2), member(3), member(4, learner=True, status=None))

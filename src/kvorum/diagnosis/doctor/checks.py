@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple, final
 from kvorum.advice.findings import Finding, Level
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.diagnosis import limits
+from kvorum.diagnosis.doctor.as_client import is_local
 from kvorum.diagnosis.doctor.causes import with_symptoms
 from kvorum.diagnosis.doctor.client_work import why_unchecked, work_findings
 from kvorum.diagnosis.doctor.deleted_files import deletion_findings
@@ -291,6 +292,13 @@ class _Cluster:
                 "Require client certificates (--client-cert-auth), or enable authentication. Create a user "
                 "for each client first, because the last command locks out all clients without one:",
             )._replace(commands=[self._ctl(*words.split()) for words in steps])
+        elif _lacks_authentication(self._facts):
+            yield warning(
+                members,
+                "Every client with a certificate can read and change all keys",
+                "Your certificate names the user root, but authentication is disabled.",
+                "Create a user for each client first, because this command locks out all others:",
+            )._replace(commands=[self._ctl("auth", "enable", "--create-root")])
         if exposed := [one for one in members if one.report.open_peer_urls]:
             urls = ", ".join(dict.fromkeys(url for one in exposed for url in one.report.open_peer_urls))
             summary = "Anyone who reaches the peer port can act as a member"
@@ -304,6 +312,19 @@ class _Cluster:
                 "Give each v2 client a user, then delete the role guest: curl -u root -X DELETE "
                 "ENDPOINT/v2/auth/roles/guest. On Kvorum 0.4.0, also remove --enable-v2 and ETCD_ENABLE_V2.",
             )
+
+
+def _serving_other_hosts(members: Sequence[MemberFacts]) -> list[MemberFacts]:
+    """Return the members of Kvorum that advertise more than loopback, unlike those of a trial or a test."""
+    return [one for one in members if one.is_kvorum and not is_local(*one.member.client_urls)]
+
+
+def _lacks_authentication(facts: Facts) -> bool:
+    """Return whether users were intended but never enabled. Kubernetes relies on certificates alone."""
+    own = (one.subject for one in facts.own_certificates if (one.kind, one.position) == ("certificate", 1))
+    names_root = "CN=root" in next(own, "").split(",")
+    reports = [one.report for one in _serving_other_hosts(facts.members) if one.report.is_root]
+    return names_root and bool(reports) and not any(report.is_auth_enabled for report in reports)
 
 
 def _has_open_v2(one: MemberFacts) -> bool:
@@ -361,6 +382,10 @@ def _unchecked(facts: Facts, membership: Membership, findings: Sequence[Finding]
             groups.setdefault((checks, printable(reason)), []).append(name_of(one))
     if denied := [one for one in facts.probed.probes if not (one.problem or one.members or one.revision)]:
         groups[("read",), "the user may not read all keys"] = [printable(one.endpoint) for one in denied]
+    serving = _serving_other_hosts(facts.members)
+    if serving and not any(one.report.archive_max_lag_seconds for one in facts.members):
+        reason = "no member has --archive-url, so make sure that you save snapshots"
+        groups[("backups",), reason] = [*map(name_of, serving)]
     if facts.only_http:
         groups[("read",), "it passes /health, but does not serve gRPC"] = [*map(printable, facts.only_http)]
     return [Unchecked(checks, names, reason) for (checks, reason), names in groups.items()]
