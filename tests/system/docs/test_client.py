@@ -106,7 +106,7 @@ def secured(tmp_path: Path) -> Iterator[tuple[Member, Client]]:
 
 
 def files_for(member: Member) -> dict[str, str]:
-    return {name: re.sub(r"https://[\d.]+:2379", member.endpoint, text) for name, text in FILES.items()}
+    return {name: re.sub(r"https://host\d:2379", member.endpoint, text) for name, text in FILES.items()}
 
 
 def test_the_service_with_tls_and_authentication(secured: tuple[Member, Client], tmp_path: Path) -> None:
@@ -114,7 +114,7 @@ def test_the_service_with_tls_and_authentication(secured: tuple[Member, Client],
     member, etcd = secured
     here = files_for(member)
     assert here.keys() == {"tls.py", "app.env", "service.py", "worker.py"}
-    assert not any("10.0.0." in text for text in here.values())
+    assert not any("://host" in text for text in here.values())
     assert etcd.users.is_auth_enabled()
     assert run(here["tls.py"], tmp_path, {}) == ("", "Hej\n")
 

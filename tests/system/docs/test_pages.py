@@ -92,6 +92,16 @@ def test_guides_show_what_a_person_would_type() -> None:
     assert not found, "\n".join(found)
 
 
+def test_the_production_guide_is_short_and_the_readme_has_its_commands() -> None:
+    guide = page("docs/operating/production.md")
+    found = page_commands(guide, frozenset({"Create the cluster"}))
+    assert len(guide.split()) <= 700
+    assert len(found) <= 8
+    assert not any(re.search(r"&&|;(?! do)|\bETCD_|restart", command.text) for command in found)
+    (block,) = (block for block in blocks(page("README.md")) if block.heading == "A production cluster")
+    assert block.text.splitlines() == [f"[{command.hosts}]# {command.text}" for command in found]
+
+
 def test_the_two_commands() -> None:
     """They would run this suite, and a server on the default port, so make only prints the commands."""
     (block,) = (block for block in blocks(page("README.md")) if block.language == "sh")

@@ -8,6 +8,7 @@ from tests.system.docs.pages import ROOT, blocks
 from tests.system.platforms.hosts.debian_hosts import Hosts, prepare, sections
 
 DISCOVERY = "docs/operating/discovery.md"
+MONITORING = "docs/operating/monitoring.md"
 SETTINGS = "/etc/kvorum/kvorum.env"
 INSTALL = "apt-get install -y ~/kvorum/dist/*.deb"
 _PACKAGES = r"""
@@ -42,8 +43,12 @@ def test_the_production_cluster_with_prometheus_cron_haproxy_and_nginx(hosts, te
     hosts.follow("docs/operating/load-balancers.md")  # which begins with the production guide
     assert "timed out) while reading" not in last.run("cat /var/log/nginx/error.log")
 
+    (config,) = blocks(sections(MONITORING)["Configure Prometheus"])
+    last.write("/etc/prometheus/prometheus.yml", config.text)
+    last.run("cp ~/kvorum/deploy/monitoring/alerts.yml /etc/prometheus")
+    assert "rules found" in last.run("promtool check config /etc/prometheus/prometheus.yml")
     last.run("systemctl reload prometheus")
-    drill = "/usr/bin/kvorumutl archive verify --restore /mnt/backup/kvorum"
+    drill = "/usr/bin/kvorumutl archive verify --restore"
     first.write("/etc/cron.d/drill", f"* * * * * root {drill} >>~/drill 2>&1; echo $? >>~/statuses\n")
     first.run("apt-get install -y cron")
     first.until("test -s ~/statuses")

@@ -23,7 +23,9 @@ from tests.system.platforms.hosts.recorder import recording, retried
 
 GUIDE = "docs/operating/production.md"
 ENDPOINTS = [f"https://10.0.0.{number}:2379" for number in (1, 2, 3)]
-DRILL = "/usr/bin/kvorumutl archive verify --restore /mnt/backup/kvorum"
+WITH_ADDRESSES = "create host1,10.0.0.1 host2,10.0.0.2 host3,10.0.0.3"
+"""This machine cannot resolve the names of the guests."""
+DRILL = "/usr/bin/kvorumutl archive verify --restore"
 READY = "curl -sf http://localhost:2381/readyz"
 
 
@@ -40,7 +42,8 @@ def hosts(tmp_path_factory):
         for host in hosts[:3]:
             host.write("/etc/fstab", "host4:/srv /mnt/backup nfs defaults 0 0\n")
             host.run("mkdir /mnt/backup && mount /mnt/backup")
-        follow_on({host.name: host for host in hosts}, GUIDE, page(GUIDE), patience=5)
+        text = page(GUIDE).replace("create host1 host2 host3", WITH_ADDRESSES)
+        follow_on({host.name: host for host in hosts}, GUIDE, text, patience=5)
         yield hosts
 
 
@@ -50,7 +53,7 @@ def files(hosts, tmp_path_factory):
     directory = tmp_path_factory.mktemp("root")
     names = {"ca": "ca.crt", "cert": "root.crt", "key": "root.key"}
     for name in names.values():
-        (directory / name).write_text(hosts[0].run(f"cat ~/ca/{name}"))
+        (directory / name).write_text(hosts[0].run(f"cat ~/cluster/admin/{name}"))
     return {field: str(directory / name) for field, name in names.items()}
 
 
