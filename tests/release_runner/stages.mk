@@ -83,7 +83,7 @@ test-hosts: dist/kubernetes $(VENV)/.dev ## deploy/ under real systemd and a rea
 	PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m tests.system.platforms.hosts $(ARGS)
 
 test-deb: $(VENV)/.run $(VENV)/.dev ## the package, its unit and the guides with real packages, in containers with Debian 12 and 13 (needs root and debootstrap)
-	$(BIN)/python -m pytest --timeout=3600 $(patsubst %,tests/system/platforms/hosts/test_%.py,package service mounts migration guides) $(ARGS)
+	$(BIN)/python -m pytest --timeout=3600 $(patsubst %,tests/system/platforms/hosts/test_%.py,package service mounts migration guides jobs) $(ARGS)
 
 test-machines: $(VENV)/.run $(VENV)/.dev ## make run and make test on bare Debian 12 and 13, with unusual settings (needs root, debootstrap and micromamba)
 	$(BIN)/python -m pytest --timeout=3600 tests/system/platforms/hosts/test_two_commands.py $(ARGS)

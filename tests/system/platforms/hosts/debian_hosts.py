@@ -13,6 +13,18 @@ from tests.system.platforms.hosts import build
 from tests.system.platforms.hosts.container import Container
 
 PATIENCE = 3
+WITH_SSH = r"""
+    apt-get update
+    apt-get install -y openssh-server openssl curl jq
+    apt-get clean
+    apt-get install -y --download-only ~/kvorum/dist/*.deb
+    ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
+    cp ~/.ssh/id_ed25519.pub ~/.ssh/authorized_keys
+    echo "host? $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >~/.ssh/known_hosts
+    cd /etc/systemd/system; mkdir kvorum.service.d
+    printf '[Service]\nEnvironment=ETCD_ELECTION_TIMEOUT=3000\n' >kvorum.service.d/busy.conf
+"""
+"""A script for ``prepare``, after which the hosts can follow the production guide."""
 _END = b"\0end "
 
 
@@ -109,6 +121,10 @@ class Host:
     def run(self, command):
         """Return the output of a command that must succeed."""
         self.send(command)
+        return self.output_of(command)
+
+    def output_of(self, command):
+        """Wait for the command that was sent, which must succeed."""
         status, output = self.result(PATIENCE * COMMAND_SECONDS)
         assert status == 0, f"[{self.name}]# {command}\n{output}\n{self.logs()}"
         return output.strip()

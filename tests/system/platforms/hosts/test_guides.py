@@ -5,22 +5,15 @@ import shutil
 import pytest
 
 from tests.system.docs.pages import ROOT, blocks
-from tests.system.platforms.hosts.debian_hosts import Hosts, prepare, sections
+from tests.system.platforms.hosts.debian_hosts import WITH_SSH, Hosts, prepare, sections
 
 DISCOVERY = "docs/operating/discovery.md"
 MONITORING = "docs/operating/monitoring.md"
 SETTINGS = "/etc/kvorum/kvorum.env"
 INSTALL = "apt-get install -y ~/kvorum/dist/*.deb"
-_PACKAGES = r"""
-    apt-get update
-    apt-get install -y openssh-server openssl curl jq etcd-client
-    apt-get clean
-    apt-get install -y --download-only nginx haproxy prometheus bind9 cron logrotate ~/kvorum/dist/*.deb
-    ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
-    cp ~/.ssh/id_ed25519.pub ~/.ssh/authorized_keys
-    echo "host? $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >~/.ssh/known_hosts
-    cd /etc/systemd/system; mkdir kvorum.service.d
-    printf '[Service]\nEnvironment=ETCD_ELECTION_TIMEOUT=3000\n' >kvorum.service.d/busy.conf
+_PACKAGES = f"""{WITH_SSH}
+    apt-get install -y etcd-client
+    apt-get install -y --download-only nginx haproxy prometheus bind9 cron logrotate
 """
 
 
