@@ -58,13 +58,13 @@ class Service(NamedTuple):
             return
         group, groups = os.getegid(), os.getgroups()
         os.initgroups(self.user.pw_name, self.user.pw_gid)
-        os.setresgid(self.user.pw_gid, self.user.pw_gid, group)
-        os.setresuid(self.user.pw_uid, self.user.pw_uid, 0)
+        os.setegid(self.user.pw_gid)
+        os.seteuid(self.user.pw_uid)
         try:
             yield
         finally:
-            os.setresuid(0, 0, 0)
-            os.setresgid(group, group, group)
+            os.seteuid(0)
+            os.setegid(group)
             os.setgroups(groups)
 
 
