@@ -1,4 +1,4 @@
-"""The settings of this host's ``kvorum.service``, so that tools need not be told them again.
+"""The settings of this host's ``kvorum.service``, which tools use instead of repeated flags.
 
 They come from systemd, and not from a fixed file, because drop-ins can add variables, files and flags.
 """

@@ -45,7 +45,7 @@ def systemctl(*words: str) -> None:
 
 
 @final
-class Host:
+class LocalHost:
     """All methods may raise OSError."""
 
     def __init__(self, service: Service, config: Config) -> None:

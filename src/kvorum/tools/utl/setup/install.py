@@ -18,7 +18,7 @@ from kvorum.member.integrity.records import NextStart
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.utl.cert.files import create_file, replace_file
 from kvorum.tools.utl.setup.cluster import SETTINGS, check_resolvable
-from kvorum.tools.utl.setup.host import Host, required_service, systemctl
+from kvorum.tools.utl.setup.host import LocalHost, required_service, systemctl
 
 _SETTINGS: Final = Path("/etc/kvorum", SETTINGS)
 _TLS: Final = Path("/etc/kvorum/tls")
@@ -38,7 +38,7 @@ def install(folder: Path) -> None:
         raise CtlError(EXIT_ERROR, f"{folder} has no {SETTINGS}; give the folder of this host")
     service, variables = required_service(), read_variables(folder / SETTINGS)
     service = service._replace(variables=service.variables | variables)
-    host = Host(service, config := service.config())
+    host = LocalHost(service, config := service.config())
     config.validate()
     config.verify_join_existing()
     _check_own(folder, config.advertise_peer_urls)
@@ -111,7 +111,7 @@ def _files_to_install(folder: Path, values: Iterable[str]) -> dict[Path, bytes]:
     return files
 
 
-def _check_archive(host: Host) -> bool:
+def _check_archive(host: LocalHost) -> bool:
     """Write to the archive as the member will. Returns whether it has a timeline."""
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         del os.environ[name]  # the member will not have this shell's keys
@@ -130,7 +130,7 @@ def _check_archive(host: Host) -> bool:
         raise CtlError(EXIT_ERROR, f"the member could not write its backups: {error}") from None
 
 
-def _prepare_folder(host: Host, folder: Path) -> None:
+def _prepare_folder(host: LocalHost, folder: Path) -> None:
     """Give the archive's folder to the member. Other hosts may be doing the same."""
     if exists(folder) and (folder.stat().st_uid or any(folder.iterdir())):
         return
@@ -149,7 +149,7 @@ def _device(path: Path) -> int:
     return next(each for each in (path, *path.parents) if exists(each)).stat().st_dev
 
 
-def _write(host: Host, files: dict[Path, bytes]) -> None:
+def _write(host: LocalHost, files: dict[Path, bytes]) -> None:
     """Write the files. Root keeps the settings, which may have keys for S3, and the member may read them."""
     host.make_folder(_TLS)
     for path, data in files.items():

@@ -27,7 +27,7 @@ from kvorum.storage import layout
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.utl.backup import Restore
 from kvorum.tools.utl.datadir import DataDir
-from kvorum.tools.utl.setup.host import Host, required_service, systemctl
+from kvorum.tools.utl.setup.host import LocalHost, required_service, systemctl
 
 _STAGED: Final = "restoring"
 _STAGED_WAL: Final = "restoring-wal"
@@ -41,14 +41,14 @@ class _NotListedError(Exception):
     """The backup is from this member's cluster, at a time when it was no voter."""
 
 
-def this_host() -> Host:
+def this_host() -> LocalHost:
     service = required_service()
     service.share_variables()
-    return Host(service, service.config())
+    return LocalHost(service, service.config())
 
 
 @contextmanager
-def stopped(host: Host) -> Iterator[None]:
+def stopped(host: LocalHost) -> Iterator[None]:
     """Keep the member and other commands away from its files. Raises CtlError if it runs."""
     _require_stopped()
     if (member := host.config.member_path).is_symlink() or os.path.ismount(member):
@@ -87,7 +87,7 @@ def restoration(config: Config, params: Mapping[str, Any], bump: int | None) -> 
     return replace(wanted, choose_members=partial(_members_of_backup, wanted))
 
 
-def restore(host: Host, wanted: Restore) -> str:
+def restore(host: LocalHost, wanted: Restore) -> str:
     """Replace a ``stopped`` member's files once the new ones are complete, and return words for the result.
 
     They are empty if the member will join instead.
@@ -208,7 +208,7 @@ def _separate_wal(config: Config) -> Path | None:
     return wal if config.wal_dir and not wal.is_relative_to(Path(config.data_dir, layout.MEMBER)) else None
 
 
-def _old_files(host: Host) -> dict[Path, list[Path]]:
+def _old_files(host: LocalHost) -> dict[Path, list[Path]]:
     """Return the member's files by the new folders that will keep them. The directories may have others."""
     found = {host.root: [path for name in _OWN_FILES if exists(path := host.root / name)]}
     if wal := _separate_wal(host.config):
@@ -218,7 +218,7 @@ def _old_files(host: Host) -> dict[Path, list[Path]]:
     return {folder / name: paths for folder, paths in found.items() if paths}
 
 
-def _set_aside(host: Host) -> None:
+def _set_aside(host: LocalHost) -> None:
     _require_stopped()
     host.records.drop_next_start()
     for folder, paths in _old_files(host).items():
