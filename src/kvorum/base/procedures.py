@@ -55,7 +55,7 @@ def force_new_cluster(survivor: str) -> str:
         " `kvorumctl member update ID --peer-urls URL` for it. Others that have --auto-join, and its"
         f" current address in --initial-cluster, join when you start them. For each of the rest, {ADD_MEMBER}"
         " With kvorum.service and self-repair, it is enough to stop all members, run `kvorumutl host"
-        " force-new-cluster` on the survivor and start it, and run `kvorumutl host rejoin` on the others."
+        " force-new-cluster` on the survivor, and run `kvorumutl host rejoin` on the others."
         " Writes that only the other members had are lost."
     )
 

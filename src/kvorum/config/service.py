@@ -9,7 +9,7 @@ import re
 import shlex
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import chdir, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -68,8 +68,11 @@ class Service(NamedTuple):
             os.setgroups(groups)
 
 
-def read_service() -> Service | None:
-    """Return the service, or None if this host has none. Raises ConfigError."""
+def read_service(planned: Mapping[Path, Path] = frozendict()) -> Service | None:
+    """Return the service, or None if this host has none. Raises ConfigError.
+
+    ``planned`` has files of variables that are about to be replaced, each with its successor.
+    """
     if not (systemctl := shutil.which("systemctl")):
         return None
     command = [systemctl, "show", "-p", _PROPERTIES, "kvorum"]
@@ -78,8 +81,11 @@ def read_service() -> Service | None:
     if found.get("LoadState") != "loaded":
         return None
     variables = dict(word.partition("=")[::2] for word in shlex.split(found["Environment"]))
+    files = [*map(Path, re.findall(r"^EnvironmentFiles=(.*) \(ignore_errors=", shown, re.MULTILINE))]
+    if unused := planned.keys() - files:
+        raise ConfigError(f"kvorum.service does not read {min(unused)}; see `systemctl cat kvorum`")
     try:
-        for path in map(Path, re.findall(r"^EnvironmentFiles=(.*) \(ignore_errors=", shown, re.MULTILINE)):
+        for path in (planned.get(file, file) for file in files):
             variables |= read_variables(path) if path.is_symlink() or exists(path) else {}
         user = pwd.getpwuid(int(name)) if (name := found["User"] or "0").isdigit() else pwd.getpwnam(name)
     except (OSError, KeyError) as error:

@@ -17,7 +17,7 @@ from kvorum.base.utc import time_text
 from kvorum.features.archive.catalogue import ArchivedTimeline, Target, choose, read_timelines
 from kvorum.features.archive.encryption import Identities
 from kvorum.features.archive.errors import ArchiveError
-from kvorum.features.archive.names import Position, cluster_of
+from kvorum.features.archive.names import Position, cluster_of, has_begun
 from kvorum.features.archive.restore import moments, replay
 from kvorum.features.archive.restore.drill import Comparison, Drill, drill
 from kvorum.features.archive.restore.verify import Verified, verify
@@ -215,9 +215,14 @@ class PastMoment:
         sync_path(path.parent)
 
 
-def find_moment(url: str, target: Target, identity_files: Sequence[str] = ()) -> PastMoment:
-    """Return the moment of a target, and print what a time selects. Raises ArchiveError."""
-    timeline = choose(open_timelines(url, identity_files), target)
+def find_moment(url: str, target: Target, identity_files: Sequence[str] = (), cluster_id: int = 0) -> PastMoment:
+    """Return the moment of a target, and print what a time selects. Raises ArchiveError.
+
+    A time means the state of the cluster with ``cluster_id``, if that existed then.
+    """
+    timelines = open_timelines(url, identity_files)
+    own = [one for one in timelines if cluster_of(one.files.name) == cluster_id and target.time_ms]
+    timeline = choose([one for one in own if has_begun(one.files.name, target.time_ms)] or timelines, target)
     moment = PastMoment(timeline, moments.find(timeline, target, warn))
     moment.show_choice()
     return moment

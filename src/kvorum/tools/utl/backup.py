@@ -181,7 +181,8 @@ class Restore:
 
     def check(self) -> None:
         """Check the flags and the directories, but not the source. Raises BackupError."""
-        self._members()
+        if self.choose_members is None:
+            self._members()
         data = DataDir(self.data_dir, self.wal_dir)
         if not layout.is_vacant(self.data_dir):
             raise BackupError(f'data-dir "{self.data_dir}" not empty or could not be read')

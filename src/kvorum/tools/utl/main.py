@@ -78,7 +78,7 @@ _TROUBLE: Final = (
 )
 _LATEST: Final = "latest"
 _JOINS_LATER: Final = (
-    "this member was no voter at the time of the backup, so it will join the restored cluster"
+    "this member is not among the voters of the restored cluster, so it will join that at its start"
 )
 _COMPACTED: Final = "mvcc: required revision has been compacted"
 _FUTURE: Final = "mvcc: required revision is a future revision"
@@ -550,7 +550,7 @@ def _moment_options() -> list[Flag]:
     ]
 
 
-def _moment(url: str, params: Params) -> archive.PastMoment:
+def _moment(url: str, params: Params, cluster_id: int = 0) -> archive.PastMoment:
     """Return the moment in the flags. An empty variable in a script must not mean the last change."""
     time = params["to_time"]
     if params["to_revision"] == 0:
@@ -561,7 +561,7 @@ def _moment(url: str, params: Params) -> archive.PastMoment:
         time_ms = 0 if time == _LATEST else parse_time(time, time_ns() // 1_000_000)
     except ValueError as error:
         raise CtlError(EXIT_ERROR, str(error)) from None
-    return archive.find_moment(url, Target(params["to_revision"] or 0, time_ms), params["archive_identity"])
+    return archive.find_moment(url, Target(params["to_revision"] or 0, time_ms), params["archive_identity"], cluster_id)
 
 
 def _archive_restore_options() -> list[Flag]:
@@ -605,10 +605,12 @@ def _host_restore(words: Words, params: Params) -> None:
     source = words[0] if words else host.config.archive_url
     if not source:
         raise CtlError(EXIT_BAD_ARGUMENTS, "give a snapshot file, or the URL of an archive")
+    if not (":" in source or is_piped(source)):
+        _existing(Path(source))
     wanted = recovery.restoration(host.config, params, _bump(params))
     with recovery.stopped(host):
         if not (is_piped(source) or is_file(source)):
-            moment = _moment(source, params)
+            moment = _moment(source, params, host.records.history().cluster_id)
             used = _used_revisions(source, _bump(params))
             done = recovery.restore(host, replace(wanted, source=moment.make_database, used_revisions=used))
             description, same = moment.description, moment.same_state

@@ -46,6 +46,8 @@ def test_mistakes_and_repeated_steps_write_nothing(cluster):
     cluster("create 127.0.0.1", refused="give --archive-url")
     cluster(f"{CREATE} backups", refused="give --archive-url")
     cluster(f"{CREATE} file://host/backups", refused="may be a host or a path")
+    cluster("create 127.0.0.1,127.0.0.2,127.0.0.3 --archive-url /b", refused="separate hosts by spaces")
+    cluster("create 127.0.0.1 localhost --archive-url /b", refused="are the same host")
     cluster("create admin --archive-url /b", refused="administrator's folder")
     cluster(f"{CREATE} /mnt/backup")
     cluster(f"{CREATE} /mnt/backup", refused="kvorumutl cluster add")

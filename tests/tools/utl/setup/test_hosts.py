@@ -36,6 +36,11 @@ Error: . has no kvorum.env...
 Error: host5 does not resolve ...
 [host1]# edited s,/mnt/backup,/mnt/missing,
 Error: the member could not write its backups: ...
+[host1]# edited s,/mnt/backup,/tmp,
+Error: ... is hidden by the service's sandbox...
+[host1]# D=/etc/systemd/system/kvorum.service.d; mkdir $D; printf '[Service]\\nEnvironmentFile=\\n' >$D/a.conf
+[host1]# systemctl daemon-reload; kvorumutl host install host1; rm -r $D; systemctl daemon-reload
+Error: kvorum.service does not read /etc/kvorum/kvorum.env...
 [host1]# echo ETCD_QUOTA_BACKEND_BYTES=1 >/etc/kvorum/kvorum.env; kvorumutl host install host1
 Error: /etc/kvorum/kvorum.env differs from host1/kvorum.env, and is never replaced...
 [host1]# rm /etc/kvorum/kvorum.env; find /etc/kvorum /var/lib -type f
@@ -53,6 +58,8 @@ Error: the member is running; first run: systemctl stop kvorum
 Error: this member serves its cluster...
 [host1]# systemctl stop kvorum; kvorumutl host restore --to-time 2020-01-01T00:00:00Z
 Error: ...
+[host1]# kvorumutl host restore
+...Error: host... still serves, so a restore here would begin a second cluster...
 [host1]# ls /var/lib/kvorum/data
 member
 [host1]# kvorumutl verify
@@ -63,6 +70,12 @@ Error: host... leads a cluster...
 [host2]# systemctl stop kvorum
 [host1]# kvorumutl host rejoin
 Error: no quorum ...
+[host1]# echo ETCD_MAX_TXN_OPS=typo >>/etc/kvorum/kvorum.env; kvorumutl host force-new-cluster
+Error: the settings of kvorum.service are invalid...
+[host1]# sed -i '$d' /etc/kvorum/kvorum.env; echo ETCD_AUDIT_LOG=/missing/log >>/etc/kvorum/kvorum.env
+[host3]# systemctl stop kvorum
+[host1]# kvorumutl host force-new-cluster; ls /var/lib/kvorum/data/next-start
+...Error: systemctl start kvorum failed...No such file or directory
 ```
 """
     follow("mistakes", FOLDERS + COPY + steps + INSTALL + WRITE.format("green") + again, tmp_path)
@@ -92,6 +105,17 @@ def test_the_settings_stay_right_after_a_host_is_added_and_all_disks_are_lost(tm
 <!-- run {EVERY}: systemctl start kvorum -->
 <!-- until host1: voters 4 && kvorumctl get colour | grep green -->
 <!-- run {EVERY}: kvorumutl status /var/lib/kvorum/data/old-* -->
+{WRITE.format("red")}
+<!-- let NOW host1: date -u +%FT%T.%3NZ -->
+{WRITE.format("black")}
+<!-- run {EVERY}: systemctl stop kvorum -->
+<!-- run {EVERY}: kvorumutl host restore --to-time NOW && systemctl start kvorum -->
+<!-- until host1: voters 4 && kvorumctl get colour | grep red -->
+<!-- run host1: kvorumutl archive restore --to-revision blue_REVISION --snapshot-file /mnt/backup/f.db -->
+<!-- run {EVERY}: systemctl stop kvorum -->
+<!-- let MEMBERS host1: kvorumutl host restore /mnt/backup/f.db 2>&1 | grep -e '^  --initial-cluster=' -->
+<!-- run {EVERY}: kvorumutl host restore /mnt/backup/f.db MEMBERS && systemctl start kvorum -->
+<!-- until host1: voters 4 && kvorumctl get colour | grep blue -->
 """
     follow("life", FOLDERS + COPY + INSTALL + steps, tmp_path)
 
@@ -101,7 +125,7 @@ def test_a_quorum_is_recovered_twice_and_restored_with_a_separate_log(tmp_path):
     recover = """
 <!-- run host2,host3: systemctl stop kvorum -->
 <!-- run host1: kvorumutl host force-new-cluster 2>&1 | grep 'systemctl stop kvorum' -->
-<!-- run host1: systemctl stop kvorum && kvorumutl host force-new-cluster && systemctl start kvorum -->
+<!-- run host1: systemctl stop kvorum && kvorumutl host force-new-cluster -->
 <!-- until host1: voters 1 -->
 <!-- run host2,host3: kvorumutl host rejoin -->
 <!-- until host1: voters 3 && kvorumctl get colour | grep green -->

@@ -10,7 +10,7 @@ from pathlib import Path
 from cryptography import x509
 
 from kvorum.base.presence import is_file
-from kvorum.config.env_file import read_variables
+from kvorum.config.env_file import CLIENT_SETTINGS, read_variables
 from kvorum.net.tls.contexts import client_context
 from kvorum.net.tls.info import TlsInfo
 from kvorum.net.tls.pem import as_file
@@ -24,7 +24,7 @@ from kvorum.tools.utl.setup.cluster import SETTINGS, host_settings
 
 def host_folders(directory: Path) -> list[Path]:
     found = (path.parent for path in files.find(directory) if path.name in ("server.crt", SETTINGS))
-    return sorted(set(found) - {directory})
+    return sorted(folder for folder in set(found) - {directory} if not is_file(folder / CLIENT_SETTINGS))
 
 
 def copy_loop(directory: Path) -> str:

@@ -5,7 +5,9 @@ import secrets
 import shlex
 import socket
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from datetime import timedelta
+from itertools import combinations
 from pathlib import Path
 from typing import Final
 
@@ -74,6 +76,8 @@ def create_cluster(
         raise CtlError(EXIT_ERROR, f"{found[0]} belongs to a cluster that exists already; {remedy}")
     archive = _archive_settings(archive_url, with_aws_keys=with_aws_keys)
     names, files = _new_hosts(directory, words, lifetime)
+    if len(words) == 1 and len({frozenset(found) for found in map(_addresses, words[0].split(",")) if found}) > 2:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"{words[0]} would be one host with several names; separate hosts by spaces")
     shared = {
         "ETCD_INITIAL_CLUSTER": ",".join(f"{name}={_url(name, 2380)}" for name in names),
         "ETCD_INITIAL_CLUSTER_TOKEN": f"kvorum-{secrets.token_hex(8)}",
@@ -146,7 +150,16 @@ def _new_hosts(
         )
     files = member_folders(directory, words, lifetime)
     check_resolvable(names)
+    for first, second in combinations(names, 2):
+        if _addresses(first) & _addresses(second):
+            raise CtlError(EXIT_BAD_ARGUMENTS, f"{first} and {second} are the same host")
     return names, files
+
+
+def _addresses(host: str) -> set[object]:
+    with suppress(OSError):
+        return {address[0] for *_, address in socket.getaddrinfo(host, None)}
+    return set()
 
 
 def _archive_settings(url: str, *, with_aws_keys: bool) -> dict[str, str]:

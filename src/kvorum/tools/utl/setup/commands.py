@@ -37,7 +37,7 @@ def _install(words: Sequence[str], _params: Mapping[str, Any]) -> None:
 HOST_COMMANDS: Final = (
     Command("host install", "FOLDER", "Check and install this host's folder, and start the member.",
             _install),
-    Command("host force-new-cluster", "", "Let the stopped member continue alone after a loss of quorum.",
+    Command("host force-new-cluster", "", "Start the stopped member alone, after the loss of the quorum.",
             lambda _words, _params: recovery.force_new_cluster()),
     Command("host rejoin", "", "Set the member's files aside, and join the running cluster under a new ID.",
             lambda _words, _params: recovery.rejoin()),

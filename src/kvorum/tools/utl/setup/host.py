@@ -4,7 +4,7 @@ import asyncio
 import os
 import subprocess
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, final
@@ -30,11 +30,11 @@ from kvorum.tools.utl.cert.files import create_file
 _PEER_SECONDS: Final = 5.0
 
 
-def required_service() -> Service:
+def required_service(planned: Mapping[Path, Path] = frozendict()) -> Service:
     """Return the service, or raise CtlError."""
-    if service := read_service():
+    if service := read_service(planned):
         return service
-    raise CtlError(EXIT_ERROR, "this host has no kvorum.service; install the package, or run install-service")
+    raise CtlError(EXIT_ERROR, "systemctl shows no kvorum.service; install the package, or run install-service")
 
 
 def systemctl(*words: str) -> None:

@@ -22,6 +22,7 @@ from kvorum.tools.utl.setup.host import LocalHost, required_service, systemctl
 
 _SETTINGS: Final = Path("/etc/kvorum", SETTINGS)
 _TLS: Final = Path("/etc/kvorum/tls")
+_HIDDEN: Final = ("/tmp", "/var/tmp", "/home", "/root")  # noqa: S108 - PrivateTmp= and ProtectHome=
 _EARLIER_CLUSTER: Final = """\
 The member has not been started, because no other member serves, and the archive has the data of a cluster.
 To restore that data, run on each host:
@@ -36,8 +37,7 @@ def install(folder: Path) -> None:
         raise CtlError(EXIT_ERROR, "only root can install a service's settings; use sudo")
     if not is_file(folder / SETTINGS):
         raise CtlError(EXIT_ERROR, f"{folder} has no {SETTINGS}; give the folder of this host")
-    service, variables = required_service(), read_variables(folder / SETTINGS)
-    service = service._replace(variables=service.variables | variables)
+    service, variables = required_service({_SETTINGS: folder / SETTINGS}), read_variables(folder / SETTINGS)
     host = LocalHost(service, config := service.config())
     config.validate()
     config.verify_join_existing()
@@ -132,6 +132,8 @@ def _check_archive(host: LocalHost) -> bool:
 
 def _prepare_folder(host: LocalHost, folder: Path) -> None:
     """Give the archive's folder to the member. Other hosts may be doing the same."""
+    if any(map(folder.resolve().is_relative_to, _HIDDEN)):
+        raise ArchiveError(f"{folder} is hidden by the service's sandbox; mount the share below /mnt")
     if exists(folder) and (folder.stat().st_uid or any(folder.iterdir())):
         return
     if _device(folder) in (_device(Path("/")), _device(host.root)):

@@ -5,6 +5,7 @@ That folder is inside the data directory, which may be a mount point. Nothing ev
 
 import fcntl
 import os
+import shlex
 import shutil
 import subprocess
 import time
@@ -38,7 +39,7 @@ _OWN_FILES: Final = (
 
 
 class _NotListedError(Exception):
-    """The backup is from this member's cluster, at a time when it was no voter."""
+    """This member is no voter of the restored cluster."""
 
 
 def this_host() -> LocalHost:
@@ -81,10 +82,9 @@ def restoration(config: Config, params: Mapping[str, Any], bump: int | None) -> 
         peer_urls=",".join(map(str, config.advertise_peer_urls)),
         bump_revision=bump,
     )
-    # Without self-repair, a member that the backup lacks could not join, and the operator keeps the lists.
-    if params["initial_cluster"] or not (config.auto_repair or config.auto_join):
+    if not (config.auto_repair or config.auto_join):  # then nobody could join, and the operator keeps the lists
         return wanted
-    return replace(wanted, choose_members=partial(_members_of_backup, wanted))
+    return replace(wanted, choose_members=partial(_choose_members, wanted, is_given=bool(params["initial_cluster"])))
 
 
 def restore(host: LocalHost, wanted: Restore) -> str:
@@ -112,6 +112,11 @@ def restore(host: LocalHost, wanted: Restore) -> str:
             _set_aside(host)
             host.ask_next_start(NextStart.JOIN)
             return ""
+        # The hosts that were restored before this one may already serve.
+        if old := next((one for one in host.statuses() if one.is_current and not one.member(member.id)), None):
+            problem = f"{old.name} still serves, so a restore here would begin a second cluster"
+            remedy = "Stop all members first. To replace only this member's data, run: kvorumutl host rejoin"
+            raise CtlError(EXIT_ERROR, f"{problem}. {remedy}")
         for path in staged[:2]:
             host.give(path)
         _set_aside(host)
@@ -121,56 +126,54 @@ def restore(host: LocalHost, wanted: Restore) -> str:
     return f"to {host.root} for member {member.id:x}"
 
 
-def _members_of_backup(wanted: Restore, members: Sequence[MemberInfo]) -> str:
+def _choose_members(wanted: Restore, members: Sequence[MemberInfo], *, is_given: bool) -> str:
     """Return the members of the restored cluster, as ``--initial-cluster`` has them.
 
-    All hosts must choose the same, but their settings differ once a host has been added. So the backup
-    decides, unless it is from a cluster on other hosts.
+    All hosts must choose the same, but their settings differ once a host has been added. So the backup or the
+    operator decides.
     """
-    voters = sorted(
-        (one.name, url) for one in members if one.name and not one.is_learner for url in one.peer_urls
-    )
-    listed = {
-        (name, str(url)) for name, urls in parse_cluster(wanted.initial_cluster).items() for url in urls
-    }
-    if listed.isdisjoint(voters):
-        return wanted.initial_cluster
-    print(
-        f"the cluster had the voters {', '.join(dict(voters))}; if some of them are gone, give"
-        " --initial-cluster on every host"
-    )
-    if [url for name, url in voters if name == wanted.name] != sorted(wanted.peer_urls.split(",")):
+    listed = {(name, str(url)) for name, urls in parse_cluster(wanted.initial_cluster).items() for url in urls}
+    voters = {(one.name, url) for one in members if one.name and not one.is_learner for url in one.peer_urls}
+    if is_given:
+        voters = listed
+    elif listed.isdisjoint(voters):
+        problem = "the backup names none of this cluster's hosts, so give all of them the same members, such as"
+        raise CtlError(EXIT_ERROR, f"{problem}:\n  --initial-cluster={shlex.quote(wanted.initial_cluster)}")
+    else:
+        names = ", ".join(dict(sorted(voters)))
+        print(f"the cluster had the voters {names}; if some of them are gone, give --initial-cluster on every host")
+    if {url for name, url in voters if name == wanted.name} != set(wanted.peer_urls.split(",")):
         raise _NotListedError
-    return ",".join(f"{name}={url}" for name, url in voters)
+    return ",".join(f"{name}={url}" for name, url in sorted(voters))
 
 
 def force_new_cluster() -> None:
-    """Copy the survivor's files, and let its next start be a forced one."""
+    """Copy the survivor's files, and start it as a cluster of its own."""
     host = this_host()
     with stopped(host):
         if not host.records.has_data:
             raise CtlError(EXIT_ERROR, f"{host.root} has no data; kvorumctl doctor names the best survivor")
-        if host.records.next_start() is NextStart.FORCE:
-            raise CtlError(EXIT_ERROR, "the next start is a forced one already; run: systemctl start kvorum")
         if leader := next((status for status in host.statuses() if status.is_leader), None):
             problem = f"{leader.name} leads a cluster, which a forced start would split"
             raise CtlError(
                 EXIT_ERROR,
                 f"{problem}. To return to it, run systemctl start kvorum, or else kvorumutl host rejoin",
             )
-        with ExitStack() as undo:
-            for folder, paths in _old_files(host).items():
-                undo.callback(shutil.rmtree, folder)
-                host.make_folder(folder)
-                if subprocess.call(["cp", "-a", "--", *paths, folder]):
-                    raise CtlError(EXIT_ERROR, f"cannot keep a copy of the files in {folder}")
-                print(f"copied the files to {folder}")
+        for folder, paths in _old_files(host).items():
+            shutil.rmtree(copy := folder.with_name("copying"), ignore_errors=True)  # from a killed command
+            host.make_folder(copy)
+            if subprocess.call(["cp", "-a", "--", *paths, copy]):  # noqa: S603, S607
+                shutil.rmtree(copy)
+                raise CtlError(EXIT_ERROR, f"cannot keep a copy of the files in {folder}")
             os.sync()
-            undo.pop_all()
+            copy.rename(folder)
+            print(f"copied the files to {folder}")
+    try:
         host.ask_next_start(NextStart.FORCE)
-    print("The next start removes all other members, and loses the writes that only they had.")
-    print(f"To give that up, delete {host.root / layout.NEXT_START_FILE}. Otherwise run:")
-    print("  systemctl start kvorum\nThen run on each other host:\n  kvorumutl host rejoin")
+        systemctl("start")
+    finally:
+        host.records.drop_next_start()  # at a later start, the others may have newer writes
+    print("The member serves alone. Next, run on each other host:\n  kvorumutl host rejoin")
 
 
 def rejoin() -> None:
