@@ -215,7 +215,9 @@ class PastMoment:
         sync_path(path.parent)
 
 
-def find_moment(url: str, target: Target, identity_files: Sequence[str] = (), cluster_id: int = 0) -> PastMoment:
+def find_moment(
+    url: str, target: Target, identity_files: Sequence[str] = (), cluster_id: int = 0
+) -> PastMoment:
     """Return the moment of a target, and print what a time selects. Raises ArchiveError.
 
     A time means the state of the cluster with ``cluster_id``, if that existed then.

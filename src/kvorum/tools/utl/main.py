@@ -561,7 +561,9 @@ def _moment(url: str, params: Params, cluster_id: int = 0) -> archive.PastMoment
         time_ms = 0 if time == _LATEST else parse_time(time, time_ns() // 1_000_000)
     except ValueError as error:
         raise CtlError(EXIT_ERROR, str(error)) from None
-    return archive.find_moment(url, Target(params["to_revision"] or 0, time_ms), params["archive_identity"], cluster_id)
+    return archive.find_moment(
+        url, Target(params["to_revision"] or 0, time_ms), params["archive_identity"], cluster_id
+    )
 
 
 def _archive_restore_options() -> list[Flag]:

@@ -76,8 +76,13 @@ def create_cluster(
         raise CtlError(EXIT_ERROR, f"{found[0]} belongs to a cluster that exists already; {remedy}")
     archive = _archive_settings(archive_url, with_aws_keys=with_aws_keys)
     names, files = _new_hosts(directory, words, lifetime)
-    if len(words) == 1 and len({frozenset(found) for found in map(_addresses, words[0].split(",")) if found}) > 2:
-        raise CtlError(EXIT_BAD_ARGUMENTS, f"{words[0]} would be one host with several names; separate hosts by spaces")
+    if (
+        len(words) == 1
+        and len({frozenset(found) for found in map(_addresses, words[0].split(",")) if found}) > 2
+    ):
+        raise CtlError(
+            EXIT_BAD_ARGUMENTS, f"{words[0]} would be one host with several names; separate hosts by spaces"
+        )
     shared = {
         "ETCD_INITIAL_CLUSTER": ",".join(f"{name}={_url(name, 2380)}" for name in names),
         "ETCD_INITIAL_CLUSTER_TOKEN": f"kvorum-{secrets.token_hex(8)}",

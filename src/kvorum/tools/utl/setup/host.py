@@ -34,7 +34,9 @@ def required_service(planned: Mapping[Path, Path] = frozendict()) -> Service:
     """Return the service, or raise CtlError."""
     if service := read_service(planned):
         return service
-    raise CtlError(EXIT_ERROR, "systemctl shows no kvorum.service; install the package, or run install-service")
+    raise CtlError(
+        EXIT_ERROR, "systemctl shows no kvorum.service; install the package, or run install-service"
+    )
 
 
 def systemctl(*words: str) -> None:

@@ -82,9 +82,13 @@ def restoration(config: Config, params: Mapping[str, Any], bump: int | None) -> 
         peer_urls=",".join(map(str, config.advertise_peer_urls)),
         bump_revision=bump,
     )
-    if not (config.auto_repair or config.auto_join):  # then nobody could join, and the operator keeps the lists
+    if not (
+        config.auto_repair or config.auto_join
+    ):  # then nobody could join, and the operator keeps the lists
         return wanted
-    return replace(wanted, choose_members=partial(_choose_members, wanted, is_given=bool(params["initial_cluster"])))
+    return replace(
+        wanted, choose_members=partial(_choose_members, wanted, is_given=bool(params["initial_cluster"]))
+    )
 
 
 def restore(host: LocalHost, wanted: Restore) -> str:
@@ -113,7 +117,9 @@ def restore(host: LocalHost, wanted: Restore) -> str:
             host.ask_next_start(NextStart.JOIN)
             return ""
         # The hosts that were restored before this one may already serve.
-        if old := next((one for one in host.statuses() if one.is_current and not one.member(member.id)), None):
+        if old := next(
+            (one for one in host.statuses() if one.is_current and not one.member(member.id)), None
+        ):
             problem = f"{old.name} still serves, so a restore here would begin a second cluster"
             remedy = "Stop all members first. To replace only this member's data, run: kvorumutl host rejoin"
             raise CtlError(EXIT_ERROR, f"{problem}. {remedy}")
@@ -132,16 +138,20 @@ def _choose_members(wanted: Restore, members: Sequence[MemberInfo], *, is_given:
     All hosts must choose the same, but their settings differ once a host has been added. So the backup or the
     operator decides.
     """
-    listed = {(name, str(url)) for name, urls in parse_cluster(wanted.initial_cluster).items() for url in urls}
+    listed = {
+        (name, str(url)) for name, urls in parse_cluster(wanted.initial_cluster).items() for url in urls
+    }
     voters = {(one.name, url) for one in members if one.name and not one.is_learner for url in one.peer_urls}
     if is_given:
         voters = listed
     elif listed.isdisjoint(voters):
-        problem = "the backup names none of this cluster's hosts, so give all of them the same members, such as"
+        problem = (
+            "the backup names none of this cluster's hosts, so give all of them the same members, such as"
+        )
         raise CtlError(EXIT_ERROR, f"{problem}:\n  --initial-cluster={shlex.quote(wanted.initial_cluster)}")
     else:
         names = ", ".join(dict(sorted(voters)))
-        print(f"the cluster had the voters {names}; if some of them are gone, give --initial-cluster on every host")
+        print(f"the cluster had the voters {names}; if some are gone, give --initial-cluster on every host")
     if {url for name, url in voters if name == wanted.name} != set(wanted.peer_urls.split(",")):
         raise _NotListedError
     return ",".join(f"{name}={url}" for name, url in sorted(voters))
@@ -162,7 +172,7 @@ def force_new_cluster() -> None:
         for folder, paths in _old_files(host).items():
             shutil.rmtree(copy := folder.with_name("copying"), ignore_errors=True)  # from a killed command
             host.make_folder(copy)
-            if subprocess.call(["cp", "-a", "--", *paths, copy]):  # noqa: S603, S607
+            if subprocess.call(["cp", "-a", "--", *paths, copy]):
                 shutil.rmtree(copy)
                 raise CtlError(EXIT_ERROR, f"cannot keep a copy of the files in {folder}")
             os.sync()
