@@ -135,7 +135,6 @@ def lose_the_quorum(everyone):
 
     survivor.run("systemctl stop kvorum")
     survivor.run("kvorumutl host force-new-cluster")
-    survivor.run("systemctl start kvorum")
     for host in lost:
         host.run("kvorumutl host rejoin")
 
@@ -160,7 +159,7 @@ def lose_all_disks(everyone):
     on_all(everyone, f"systemctl stop kvorum && rm -r {DATA}")
     on_all(everyone, "systemctl start --no-block kvorum")
     for host in everyone:
-        host.until("systemctl show -P StatusText kvorum | grep -i restore")
+        host.until("systemctl show -P StatusText kvorum | grep 'no member that responds has data.*existing$'")
         assert host.run("systemctl show -P ActiveState kvorum") == "activating"
         host.run(f"! ls {DATA}/member/wal/*.wal")
 
