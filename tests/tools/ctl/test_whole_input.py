@@ -8,7 +8,16 @@ from kvorum.tools.ctl.commands.txn import parse_compare, parse_operation
 from kvorum.tools.utl import main as utl
 
 NOBODY = "--endpoints=127.0.0.1:1"
-UNLIMITED = {"lock", "cert create", "cert create-client", "cert create-proxy", "cert list", "cert renew"}
+UNLIMITED = {
+    "lock",
+    "cluster create",
+    "cluster add",
+    "cert create",
+    "cert create-client",
+    "cert create-proxy",
+    "cert list",
+    "cert renew",
+}
 
 
 @pytest.mark.parametrize(("tool", "flags"), [(ctl.TOOL, [NOBODY]), (utl.TOOL, [])], ids=["ctl", "utl"])

@@ -46,6 +46,8 @@ from kvorum.storage import layout, own_directory, small_files
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import Disk
 
+_FORCE_SECONDS: Final = 60
+"""An older request is from a command that was killed. The other members may have newer writes by now."""
 _NO_GENERATION: Final = -1
 """No file has it, so a release that does not read the field ``doubt`` takes the files for a copy."""
 _GET_GENERATION: Final = 0x80007601 | struct.calcsize("l") << 16
@@ -162,10 +164,11 @@ class MemberRecords:
         return self.disk.exists(os.path.join(self._config.data_dir, layout.NEVER_SERVED_FILE))
 
     def next_start(self) -> NextStart | None:
-        content = (
-            small_files.read_bytes(self.disk, Path(self._config.data_dir, layout.NEXT_START_FILE)) or b""
-        )
-        return next((one for one in NextStart if one.encode() == content.strip()), None)
+        path = Path(self._config.data_dir, layout.NEXT_START_FILE)
+        content = small_files.read_bytes(self.disk, path) or b""
+        request = next((one for one in NextStart if one.encode() == content.strip()), None)
+        is_old = request is NextStart.FORCE and abs(time.time() - path.stat().st_mtime) > _FORCE_SECONDS
+        return None if is_old else request
 
     def drop_next_start(self) -> None:
         self._drop(layout.NEXT_START_FILE)

@@ -116,6 +116,9 @@ def test_the_settings_stay_right_after_a_host_is_added_and_all_disks_are_lost(tm
 <!-- let MEMBERS host1: kvorumutl host restore /mnt/backup/f.db 2>&1 | grep -e '^  --initial-cluster=' -->
 <!-- run {EVERY}: kvorumutl host restore /mnt/backup/f.db MEMBERS && systemctl start kvorum -->
 <!-- until host1: voters 4 && kvorumctl get colour | grep blue -->
+<!-- run host1: systemctl stop kvorum -->
+<!-- until host1: voters 4 -->
+<!-- run host1: kvorumutl host restore /mnt/backup/f.db MEMBERS 2>&1 | grep 'still serves' -->
 """
     follow("life", FOLDERS + COPY + INSTALL + steps, tmp_path)
 
@@ -132,7 +135,8 @@ def test_a_quorum_is_recovered_twice_and_restored_with_a_separate_log(tmp_path):
 """
     restore = """
 <!-- run all: systemctl stop kvorum -->
-<!-- run all: kvorumutl host restore --to-revision blue_REVISION && systemctl start kvorum -->
+<!-- run host1,host2: kvorumutl host restore --to-revision blue_REVISION && systemctl start kvorum -->
+<!-- run host3: kvorumutl host restore --to-revision blue_REVISION && systemctl start kvorum -->
 <!-- until host1: voters 3 && kvorumctl get colour | grep blue -->
 <!-- run all: cd /var/lib/kvorum/data && for old in old-*; do
   kvorumutl verify $old --wal-dir ../wal/$old || exit; done -->

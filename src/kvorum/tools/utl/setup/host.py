@@ -76,8 +76,7 @@ class LocalHost:
         self.make_folder(self.root)
         path = self.root / layout.NEXT_START_FILE
         path.unlink(missing_ok=True)
-        create_file(path, f"{request}\n".encode(), 0o600)
-        self.give(path)
+        create_file(path, f"{request}\n".encode(), 0o644)
 
     def statuses(self) -> list[PeerStatus]:
         """Return the statuses of the members with this token that respond, which may include this one."""

@@ -116,9 +116,10 @@ def restore(host: LocalHost, wanted: Restore) -> str:
             _set_aside(host)
             host.ask_next_start(NextStart.JOIN)
             return ""
-        # The hosts that were restored before this one may already serve.
+        # The hosts that were restored before this one may already serve, and wait for its ID.
+        serving = (one for one in host.statuses() if one.is_current)
         if old := next(
-            (one for one in host.statuses() if one.is_current and not one.member(member.id)), None
+            (one for one in serving if not one.member(member.id) or one.has_seen_serve(member.id)), None
         ):
             problem = f"{old.name} still serves, so a restore here would begin a second cluster"
             remedy = "Stop all members first. To replace only this member's data, run: kvorumutl host rejoin"
