@@ -38,7 +38,7 @@ _RENAMED: Final = {
     "__aiter__": "__iter__",
     "__anext__": "__next__",
 }
-_GIVING_BACK: Final = frozenset({"release", "resign", "revoke"})
+_GIVING_BACK: Final = frozenset({"reject", "release", "resign", "revoke"})
 """Methods that an interruption must not prevent."""
 _UNDONE_BY: Final = {"__anext__": "_unread", "batch": "_unread_batch", "get": "_unget"}
 """Methods that take something, and those that put it back if an interruption has come too late."""
@@ -74,6 +74,18 @@ _TRANSACTIONS: Final = {
     "AsyncTransaction.rollback": "self._inner.rollback()",
 }
 """The function of a transaction runs in the caller's thread, and its writes only fill a buffer."""
+_RUN: Final = {
+    "AsyncQueue.run": """workers.check_handler(handler, is_blocking=True)
+        workers.run_in_threads(
+            self._portal,
+            lambda in_thread: self._inner.run(
+                in_thread, concurrency=concurrency, hold_seconds=hold_seconds, grace_seconds=grace_seconds,
+                attempts=attempts, retry_seconds=retry_seconds, ttl=ttl
+            ),
+            lambda job: handler(Job.wrap(self._portal, job)),
+        )"""
+}
+"""The handler of a queue runs in threads of its own."""
 _TAKING: Final = {
     "AsyncCached.open": "self._portal.enter(self._inner)\n        return self",
     "AsyncLease.grant": "self._portal.take(self._inner._grant_unless_alive(), self._inner.revoke)",
@@ -86,6 +98,7 @@ _DIRECT: Final = frozenset({"AsyncQueue.stop"})
 _LEAVING: Final = {"AsyncJob": "self._portal.leave(self._inner, error, *_[:1])"}
 """A job records the exception itself, whereas other blocks need only its type."""
 _WORDS: Final = (
+    (r"\bCoroutine\[Any, Any, (\w+)\]", r"\1"),
     (r"\bAwaitable\[(\w+)\]", r"\1"),
     (r"\bAsync(?=[A-Z])(?!Iterator)", ""),
     (r"\bAsyncIterator\b", "Iterator"),
@@ -192,7 +205,7 @@ def method(
         body = _ON_CHANGE
     if "close" in names and not owner and name in ("close", "__exit__"):
         body = f"with suppress(EtcdError):  # the client is closed already\n            {body}"
-    body = (_TRANSACTIONS | _TAKING).get(f"{class_name}.{function.name}", body)
+    body = (_TRANSACTIONS | _RUN | _TAKING).get(f"{class_name}.{function.name}", body)
     return head + hiding(function) + f"        {body}\n"
 
 
@@ -210,8 +223,8 @@ def call(function: ast.FunctionDef | ast.AsyncFunctionDef, returns: str, inner: 
         return f"self._portal.finish({inner})"
     if function.name in _GIVEN_BACK_BY:
         return f"return self._portal.take({inner}, self._inner.{_GIVEN_BACK_BY[function.name]})"
-    if isinstance(function, ast.AsyncFunctionDef):
-        return f"{'' if returns == 'None' else 'return '}self._portal.run({inner}{undo})"
+    if isinstance(function, ast.AsyncFunctionDef) or returns.startswith("Coroutine"):
+        return f"{'' if blocking(returns) == 'None' else 'return '}self._portal.run({inner}{undo})"
     if wrapped(returns) or function.name in _IN_CALLERS_THREAD:
         return f"return {inner}"
     return f"{'' if returns == 'None' else 'return '}self._portal.call(lambda: {inner})"

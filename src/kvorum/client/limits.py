@@ -121,6 +121,8 @@ QUEUE_FIRST_RETRY_SECONDS: Final = 1.0
 """The default delay after an item's first failure. It doubles with each further one."""
 QUEUE_LONGEST_RETRY_SECONDS: Final = 3600.0
 """The longest such delay."""
+QUEUE_GRACE_SECONDS: Final = 20
+"""How long ``run`` lets jobs continue after a stop. It must end before Kubernetes kills at 30."""
 QUEUE_STOPS_IN_PLACE: Final = 3
 """How often an item that is given back keeps its place. The item itself may be what stops its workers."""
 QUEUE_FREE_STOPS: Final = 20

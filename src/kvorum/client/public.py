@@ -70,6 +70,7 @@ from kvorum.client.recipes.lock import AsyncLock
 from kvorum.client.recipes.queue import AsyncJob, AsyncQueue
 from kvorum.client.recipes.queueing.census import QueueCounts
 from kvorum.client.recipes.queueing.idle import QueueStoppedError
+from kvorum.client.recipes.queueing.listing import QueuedItem
 from kvorum.client.recipes.registry import AsyncInstances, AsyncRegistration, AsyncRegistry, Instance
 from kvorum.client.recipes.semaphore import AsyncSemaphore
 from kvorum.client.recipes.transaction import AsyncTransaction
@@ -89,7 +90,7 @@ __all__ = [
     "KeyValues", "Keys", "Leaders", "Leadership", "Lease", "LeaseNotFoundError", "LeaseStatus", "Leases",
     "ListedMember", "Lock", "Maintenance", "Members", "NoSpaceError", "Operation", "Permission",
     "PermissionDeniedError", "Put", "PutResult", "Queue", "QueueCounts", "QueueStoppedError",
-    "Registration", "Registry", "RequestTooLargeError",
+    "QueuedItem", "Registration", "Registry", "RequestTooLargeError",
     "Roles", "Semaphore", "Status", "Subscription", "Tls", "Transaction", "Txn", "TxnResult",
     "UnavailableError", "Users", "WaitTimeoutError", "Watch", "create_revision", "exists", "from_environment",
     "from_key", "lease_of", "missing", "mod_revision", "prefix", "span", "value", "version",

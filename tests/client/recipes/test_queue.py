@@ -526,8 +526,8 @@ def test_a_missing_setting_raises_before_anything_is_sent(client: Client) -> Non
         (queue.job, "attempts", (None, 0, -1, "3")),
         (queue.job, "ttl", (None, 0, -1)),
         (queue.job, "retry_seconds", (-1, "")),
-        (partial(queue.put, ""), "id", (None, "", b"", 17)),
-        (partial(queue.put, ""), "delay", (None, -1, float("inf"))),
+        (partial(queue.put, ""), "id", ("", b"", 17)),
+        (partial(queue.put, ""), "delay", (None, float("inf"))),
         (partial(queue.put, ""), "priority", (None, 2**31)),
     ):
         for wrong in values:

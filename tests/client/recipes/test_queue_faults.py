@@ -1,4 +1,4 @@
-"""Real workers under kills, pauses, lost responses and failovers: each item is committed exactly once.
+"""Real workers under kills, stops, pauses, lost responses and failovers: each item is committed exactly once.
 
 ``python -m tests.client.recipes.test_queue_faults ITEMS SEED`` runs it with any number of items.
 """
@@ -20,29 +20,36 @@ from kvorum.client import AsyncClient, DeadlineExceededError, QueueCounts, Unava
 from tests.support.waiting import wait_until
 
 WORKER = """
-import asyncio, logging, random, sys
-from contextlib import suppress
-from kvorum.client import AsyncClient, Delete, EtcdError, Put
+import asyncio, logging, random, signal, sys
+from kvorum.client import AsyncClient, Client, Delete, Put
 
-async def work(client, draw):
-    while True:
-        with suppress(EtcdError, InterruptedError):
-            async with client.queue("orders").job(ttl=3) as job:
-                if (fate := draw.random()) < 0.01:
-                    raise InterruptedError
-                if fate < 0.02:
-                    await job.release()
-                    continue
-                await client.txn([job.held], [Put(f"booked/{job.item.text}", ""), Delete(job.item.key)])
+def handle(client, job):
+    if (fate := random.random()) < 0.01:
+        raise InterruptedError
+    if fate < 0.02:
+        return job.release()
+    return client.txn([job.held], [Put(f"booked/{job.item.text}", ""), Delete(job.item.key)])
 
-async def main(seed, *endpoints):
+def run(client):
+    queue = client.queue("orders")
+    signal.signal(signal.SIGTERM, lambda *_: queue.stop())
+    print(flush=True)
+    return queue.run(lambda job: handle(client, job), concurrency=4, ttl=3)
+
+async def main():
     async with AsyncClient(endpoints, timeout=2) as client:
-        await asyncio.gather(*(work(client, random.Random(f"{seed} {task}")) for task in range(4)))
+        await run(client)
 
 logging.disable()
-asyncio.run(main(*sys.argv[1:]))
+_, seed, *endpoints = sys.argv
+random.seed(seed)
+if random.random() < 0.5:
+    asyncio.run(main())
+else:
+    with Client(endpoints, timeout=2) as client:
+        run(client)
 """
-FAULTS = ("kill", "pause", "responses", "failover")
+FAULTS = ("kill", "stop", "pause", "responses", "failover")
 ITEMS_PER_FAULT = 1000
 
 
@@ -73,7 +80,11 @@ class Scene:
         self.workers = [self.start() for _ in range(3)]
 
     def start(self):
-        return subprocess.Popen([sys.executable, "-c", WORKER, str(self.draw.random()), *self.link.endpoints])
+        command = [sys.executable, "-c", WORKER, str(self.draw.random()), *self.link.endpoints]
+        worker = subprocess.Popen(command, stdout=subprocess.PIPE)
+        with worker.stdout:
+            worker.stdout.readline()  # it handles SIGTERM now
+        return worker
 
     def booked(self):
         return self.etcd.count(prefix("booked/"))
@@ -84,6 +95,10 @@ class Scene:
         if fault == "kill":
             self.workers[at].kill()
             self.workers[at].wait()
+            self.workers[at] = self.start()
+        elif fault == "stop":
+            self.workers[at].terminate()
+            assert self.workers[at].wait(120) == 0
             self.workers[at] = self.start()
         elif fault == "pause":
             self.workers[at].send_signal(signal.SIGSTOP)

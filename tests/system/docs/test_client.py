@@ -10,7 +10,7 @@ import pytest
 
 from kvorum.client import Client, Tls, prefix
 from kvorum.embed import Member
-from tests.support import process
+from tests.support import peers, process
 from tests.support.certificates import Authority
 from tests.support.process import clean_environment
 from tests.support.waiting import wait_until
@@ -113,7 +113,7 @@ def test_the_service_with_tls_and_authentication(secured: tuple[Member, Client],
     """The first program writes the greeting, and the service reports it. Both are the user ``app``."""
     member, etcd = secured
     here = files_for(member)
-    assert here.keys() == {"tls.py", "app.env", "service.py", "worker.py"}
+    assert here.keys() == {"tls.py", "app.env", "service.py", "worker.py", "lifespan.py"}
     assert not any("://host" in text for text in here.values())
     assert etcd.users.is_auth_enabled()
     assert run(here["tls.py"], tmp_path, {}) == ("", "Hej\n")
@@ -161,3 +161,26 @@ def test_the_worker_survives_a_bad_job_a_compaction_and_a_restart(
         finally:
             worker.kill()
     assert [seat.text for seat in etcd.range(prefix("/app/seats/")) if seat.lease] == ["ada", "bob"]
+
+
+@pytest.mark.slow
+def test_the_asyncio_worker_runs_in_the_lifespan_of_fastapi(secured, tmp_path):
+    member, etcd = secured
+    here = files_for(member)
+    variables = dict(line.split("=") for line in here["app.env"].splitlines())
+    serve = "import fastapi, uvicorn\nuvicorn.run(fastapi.FastAPI(lifespan=lifespan), uds='socket')"
+    etcd.queue("/app/mails").put("Hej", id="ada")
+    with subprocess.Popen(
+        [sys.executable, "-c", here["lifespan.py"] + serve],
+        cwd=tmp_path,
+        env=peers.with_frameworks(clean_environment(variables)),
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as server:
+        try:
+            wait_until(lambda: etcd.get("/app/sent/ada") and (tmp_path / "socket").exists(), "the job")
+            server.terminate()
+            assert "Application shutdown complete" in server.communicate(timeout=WAIT_SECONDS)[1]
+        finally:
+            server.kill()
+    assert etcd.queue("/app/mails").size() == 0

@@ -6,12 +6,14 @@ import logging
 import math
 import random
 import traceback
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
+from inspect import markcoroutinefunction
 from operator import index
 from typing import Any, Final, SupportsIndex, final
 
 from kvorum.client import limits
+from kvorum.client.awaiting import Writes, must_await
 from kvorum.client.core import CoreClient
 from kvorum.client.errors import (
     DeadlineExceededError,
@@ -23,15 +25,15 @@ from kvorum.client.errors import (
 from kvorum.client.expiry import Seconds, Ttl, seconds_of, ttl_seconds
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode
-from kvorum.client.mistakes import OMITTED
 from kvorum.client.operations import Comparison, Delete, Get, Put, Txn, exists, missing, mod_revision
 from kvorum.client.recipes.leases import checked_hold, lost, lost_at_once, stop_renewing
-from kvorum.client.recipes.queueing import census
+from kvorum.client.recipes.queueing import census, listing, workers
 from kvorum.client.recipes.queueing.census import QueueCounts
 from kvorum.client.recipes.queueing.claim import Claim, Outcome, linger
-from kvorum.client.recipes.queueing.idle import IdleWorker, Stop
+from kvorum.client.recipes.queueing.idle import IdleWorker, QueueStoppedError, Stop
+from kvorum.client.recipes.queueing.listing import QueuedItem, State
 from kvorum.client.recipes.queueing.search import Search
-from kvorum.client.recipes.queueing.tickets import Ticket, Tickets, item_name, order_of, reads_of
+from kvorum.client.recipes.queueing.tickets import Ticket, Tickets, id_text, item_name, order_of, reads_of
 from kvorum.client.recipes.transaction import AsyncTransaction
 from kvorum.client.recipes.waiting import Wait, checked_wait, shown
 from kvorum.client.results import KeyValue
@@ -54,6 +56,8 @@ class AsyncQueue:
 
         async with queue.job() as job:
             send(job.item.text)
+
+    A worker that takes items until it is stopped is one call: ``await queue.run(handler, concurrency=4)``.
 
     Items with a smaller ``priority`` come first. Among equals, an item comes after all those whose ``put``
     had returned before its own began. An item that has failed counts as put at the time of its failure.
@@ -85,15 +89,16 @@ class AsyncQueue:
     def __repr__(self) -> str:
         return f"<AsyncQueue {self._tickets.name}>"
 
-    async def put(
+    @must_await
+    def put(
         self,
         value: Text,
         *,
         priority: int = 0,
         delay: Seconds = 0,
-        id: Text = OMITTED,
+        id: Text | None = None,
         txn: AsyncTransaction | None = None,
-    ) -> bool:
+    ) -> Coroutine[Any, Any, bool]:
         """Add an item.
 
         Args:
@@ -102,7 +107,8 @@ class AsyncQueue:
             delay: How long no worker gets the item. It may take a second or two longer.
             id: Makes the put safe to repeat. Another put with this ID adds nothing while the item exists, and
                 for 10 minutes after it is done. Discarding a failed item frees its ID.
-            txn: The transaction of ``transact``, to add the item only if that is committed.
+            txn: The transaction of ``transact``, to add the item only if that is committed. Its function must
+                pass it, because it may run several times.
 
         Returns:
             False if nothing was added, because the queue knows the ID.
@@ -111,16 +117,28 @@ class AsyncQueue:
             EtcdError: No member responds. After an ``UnavailableError`` or ``DeadlineExceededError``, the
                 item may have been added.
         """
-        client, tickets, data, seconds = self._client, self._tickets, encode(value), _delay(delay, "delay")
+        data, seconds, item_id = encode(value), _delay(delay, "delay"), b"" if id is None else _id(id)
         if not _is(priority, SupportsIndex) or not -(2**31) <= index(priority) < 2**31:
             raise ValueError(f"the priority must be an integer of 32 bits, not {priority!r}")
-        if id is not OMITTED and not (_is(id, str, bytes) and id):
-            raise ValueError(f'id is a str or bytes that is not empty, as in id="order-17", not {id!r}')
-        if txn is not None and not (_is(txn, AsyncTransaction) and txn._client._session is client._session):
+        session = self._client._session
+        if txn is None and AsyncTransaction._is_calling(session):
+            raise ValueError(
+                "without txn=txn, the item would be added each time that the function of transact runs, and"
+                " also if the transaction fails. Pass txn=txn, or put the item after transact"
+            )
+        if txn is not None and not (_is(txn, AsyncTransaction) and txn._client._session is session):
             raise ValueError(
                 "txn is no transaction of this client. Use etcd.queue(...) in etcd.transact(...)"
             )
-        item = item_name(encode(id))
+        putting = self._put(data, index(priority), seconds, item_id, txn)
+        if txn is not None:
+            txn._calls.append(putting)
+        return putting
+
+    async def _put(
+        self, data: bytes, priority: int, seconds: float, item_id: bytes, txn: AsyncTransaction | None
+    ) -> bool:
+        client, tickets, item = self._client, self._tickets, item_name(item_id)
         known, key, failed = (tickets.key(kind, item) for kind in ("ids", "data", "failed"))
         if txn is None:
             found = await client.range(known)
@@ -132,9 +150,9 @@ class AsyncQueue:
         if marker is not None and (marker.lease or not await read(failed) or await read(key)):
             return False
         due = await self._search.clock.due(client, seconds)
-        writes = tickets.creation(Ticket(item, order_of(priority, revision)), due)
+        writes = tickets.creation(Ticket(item, order_of(priority, revision), id=item_id), due)
         if txn is None and marker is None:
-            return await tickets.add(client, item, data, [missing(known)] if id else [], writes)
+            return await tickets.add(client, item, data, [missing(known)] if item_id else [], writes)
         if txn is None:
             return await tickets.add(
                 client, item, data, [missing(key), exists(failed)], [Delete(failed), *writes]
@@ -146,19 +164,18 @@ class AsyncQueue:
             txn.put(write.key, write.value or "")
         return True
 
-    async def put_json(
+    @markcoroutinefunction
+    def put_json(
         self,
         value: Any,
         *,
         priority: int = 0,
         delay: Seconds = 0,
-        id: Text = OMITTED,
+        id: Text | None = None,
         txn: AsyncTransaction | None = None,
-    ) -> bool:
+    ) -> Coroutine[Any, Any, bool]:
         """Add an item as JSON, like ``put``. Raises TypeError or ValueError if JSON cannot express it."""
-        return await self.put(
-            json.dumps(value, allow_nan=False), priority=priority, delay=delay, id=id, txn=txn
-        )
+        return self.put(json.dumps(value, allow_nan=False), priority=priority, delay=delay, id=id, txn=txn)
 
     async def get(self, *, wait_seconds: Seconds | None = None) -> KeyValue | None:
         """Take an item, at most once.
@@ -184,7 +201,8 @@ class AsyncQueue:
                     free = await worker.free_items()
                 if not free:
                     break
-                taken = await wait.outlast(partial(self._delete, free, worker))
+                async with self._stop.waiting(limits.CALL_SECONDS):
+                    taken = await wait.outlast(partial(self._delete, free, worker))
                 if isinstance(taken, EtcdError):
                     raise taken
                 item = taken
@@ -228,15 +246,62 @@ class AsyncQueue:
         if not _is(attempts, int) or attempts < 1:
             raise ValueError(f"attempts must be at least 1, as in attempts=20, not {attempts!r}")
         retry = None if retry_seconds is None else _delay(retry_seconds, "retry_seconds")
+        if retry == 0 and retry_seconds:
+            raise ValueError(
+                f"retry_seconds must not be negative, as in retry_seconds=30, not {retry_seconds!r}"
+            )
         return AsyncJob(
             self, ttl, wait_seconds, attempts=attempts, retry_seconds=retry, hold_seconds=hold_seconds
         )
 
+    async def run(
+        self,
+        handler: Callable[[AsyncJob], Awaitable[object]],
+        *,
+        concurrency: int = 1,
+        hold_seconds: Seconds | None = None,
+        grace_seconds: Seconds | None = limits.QUEUE_GRACE_SECONDS,
+        attempts: int = limits.QUEUE_ATTEMPTS,
+        retry_seconds: Seconds | None = None,
+        ttl: Ttl = 10,
+    ) -> None:
+        """Call a function for each item, at least once, until ``stop``. It installs no signal handler.
+
+        An item is done when the handler returns. If it raises an exception, that is logged, and the item is
+        retried as after the block of ``job``. A cancellation of this call, or an exception from a signal
+        handler, gives all items back at once.
+
+        At a limit, an async handler is cancelled. A blocking one runs in a daemon thread, which Python cannot
+        interrupt, so it may continue while another thread gets its item. Guard its writes with ``job.held``.
+
+        Args:
+            handler: Gets each job.
+            concurrency: How many jobs run at the same time.
+            hold_seconds: After how long a job fails with ``TimeoutError``. None means no limit.
+            grace_seconds: How long jobs may continue after ``stop``. Their items are then given back, without
+                using up an attempt. None means no limit.
+            attempts: As for ``job``.
+            retry_seconds: As for ``job``.
+            ttl: As for ``job``.
+
+        Raises:
+            EtcdError: The first use of the queue is refused, or the client was closed. Outages and later
+                refusals only delay the work.
+        """
+        workers.check_handler(handler, is_blocking=False)
+        if not _is(concurrency, int) or concurrency < 1:
+            raise ValueError(f"concurrency must be at least 1, as in concurrency=4, not {concurrency!r}")
+        grace = seconds_of(grace_seconds, "grace_seconds")
+        new_job = partial(
+            self.job, ttl=ttl, attempts=attempts, retry_seconds=retry_seconds, hold_seconds=hold_seconds
+        )
+        await workers.run(self, new_job, handler, concurrency, math.inf if grace is None else grace)
+
     def stop(self) -> None:
         """Let this object take no more items. A signal handler or any thread may call this.
 
-        Jobs that have an item continue. Waiting and later calls of ``job`` and ``get`` raise
-        ``QueueStoppedError``. Other objects for the same queue are not affected.
+        Jobs that have an item continue, and ``run`` then returns. Waiting and later calls of ``job`` and
+        ``get`` raise ``QueueStoppedError``. Other objects for the same queue are not affected.
         """
         self._stop.set()
 
@@ -244,6 +309,31 @@ class AsyncQueue:
     def stopped(self) -> bool:
         """Whether ``stop`` was called. A long job can then save its progress, and ``release`` its item."""
         return self._stop.is_set
+
+    async def items(self, state: State, *, limit: int = 100, after: str | None = None) -> list[QueuedItem]:
+        """Return a page of the items that are ``waiting``, ``delayed``, ``running`` or ``failed``.
+
+        An item that changes its state between two pages can be missed or repeated.
+
+        Args:
+            state: Which items, as in ``counts``.
+            limit: The most items in the page. Only the last page has fewer.
+            after: The ``position`` of the last item of the previous page.
+        """
+        if not _is(limit, int) or limit < 1:
+            raise ValueError(f"limit must be at least 1, as in limit=100, not {limit!r}")
+        return await listing.items(self._client, self._search, state, limit, after or "")
+
+    @must_await
+    async def cancel(self, id: Text) -> bool:
+        """Remove the waiting, delayed or failed item with an ID, which is then free for a new item.
+
+        This reads the keys of the items before it, so it takes longer in a long queue.
+
+        Returns:
+            False if there is no such item, or a worker has it.
+        """
+        return await listing.cancel(self._client, self._tickets, item_name(_id(id)))
 
     async def failed(self) -> list[KeyValue]:
         """Return the items that are set aside. To discard one, delete its ``key``."""
@@ -314,21 +404,22 @@ class AsyncQueue:
     async def _delete_first(self, free: Sequence[Ticket], worker: IdleWorker) -> KeyValue | None:
         client, tickets = self._client, self._tickets
 
-        async def delete(id_lease: int) -> tuple[int, KeyValue | None]:
+        async def delete(id_lease: int) -> tuple[Ticket, KeyValue | None] | None:
             request = Txn((), worker.leaving).message()
             tickets.offer(
                 request, free, lambda one, to: to.MergeFrom(Txn((), tickets.ending(one, id_lease)).message())
             )
-            return tickets.chosen(await client.call("KV/Txn", request, pb.TxnResponse))
+            return tickets.chosen(free, await client.call("KV/Txn", request, pb.TxnResponse))
 
         if free[0].item:
-            position, item = await tickets.end(client, free, delete)
+            chosen = await tickets.end(client, free, delete)
+            ticket, item = chosen or (free[0], None)
         else:
             when, then = self._search.old.taking(free[0])
             done = await client.txn(when, [Get(free[0].key), *then, *worker.leaving])
-            position, item = 0, reads_of(done)[0][0] if done else None
+            ticket, item = free[0], reads_of(done)[0][0] if done else None
         if item is not None:
-            self._taken[item.key] = free[position]
+            self._taken[item.key] = ticket
             if len(self._taken) > limits.QUEUE_PAGE_ITEMS:
                 del self._taken[next(iter(self._taken))]
         return item
@@ -367,7 +458,9 @@ class AsyncJob:
     give the item back like ``release``. Only after 20 such stops do they count as failures, because the item
     itself then probably causes them, as with a time limit that it always exceeds.
 
-    During an outage, the end of the block waits until it can delete the item.
+    During an outage, the end of the block waits until it can delete the item, but only for ``ttl`` seconds
+    once the queue is stopped. If the block has dropped a write of this client that it has not awaited, its
+    end raises ``RuntimeError``, and the item is retried.
 
     The errors below are raised at the beginning of the block.
 
@@ -401,13 +494,18 @@ class AsyncJob:
         self._held_until = math.inf
         self._item: KeyValue | None = None
         self._attempt = 0
+        self._id: str | None = None
         self._in_use = False
+        self._waits_for_cleanup = True
+        self._knows_loss = False
+        """Whether the program has seen ``lost``, so that it may have ended its work early."""
+        self._writes: Writes | None = None
         self._given_up: Outcome | None = None
         """What ``release`` or ``reject`` has chosen."""
 
     def __repr__(self) -> str:
         item = self._item if self._in_use else None
-        state = "no item" if item is None else f"item {shown(item.key)}{', lost' if self.lost else ''}"
+        state = "no item" if item is None else f"item {shown(item.key)}{', lost' if self._is_lost() else ''}"
         return f"<AsyncJob of {self._tickets.name}, {state}>"
 
     @property
@@ -416,6 +514,12 @@ class AsyncJob:
         if self._item is None:
             raise RuntimeError("the job has no item: use `with`, whose end also marks it as done")
         return self._item
+
+    @property
+    def id(self) -> str | None:
+        """The ID with which the item was put. Releases before 0.5.0 did not store it."""
+        _ = self.item  # raises an error if there is none
+        return self._id
 
     @property
     def attempt(self) -> int:
@@ -433,10 +537,15 @@ class AsyncJob:
 
     @property
     def lost(self) -> bool:
-        """Whether another worker may have the item. The end of the block then leaves it in the queue."""
+        """Whether another worker may have the item. Once you have seen that, the item stays in the queue."""
+        self._knows_loss = self._knows_loss or self._is_lost()
+        return self._knows_loss
+
+    def _is_lost(self) -> bool:
         return self._claim.lease.lost or clock() >= self._held_until
 
-    async def release(self, *, delay: Seconds = 0) -> None:
+    @markcoroutinefunction
+    def release(self, *, delay: Seconds = 0) -> Coroutine[Any, Any, None]:
         """Give the item back, without using up an attempt. The end of the block then does nothing.
 
         Args:
@@ -447,9 +556,10 @@ class AsyncJob:
             NoSpaceError: The store is full. The client keeps trying; if it ends first, the attempt counts.
             LeaseNotFoundError: The job was lost, and another worker has dealt with the item.
         """
-        await self._give_up(partial(self._released, _delay(delay, "delay")))
+        return self._give_up(partial(self._released, _delay(delay, "delay")))
 
-    async def reject(self, reason: str) -> None:
+    @markcoroutinefunction
+    def reject(self, reason: str) -> Coroutine[Any, Any, None]:
         """Set the item aside without further attempts. The end of the block then does nothing.
 
         Args:
@@ -458,9 +568,9 @@ class AsyncJob:
         Raises:
             LeaseNotFoundError: The job was lost, and another worker has dealt with the item.
         """
-        if not _is(reason, str) or not reason:
+        if not _is(reason, str):
             raise ValueError(f'the reason is a text, as in reject("no such user"), not {reason!r}')
-        await self._give_up(partial(self._rejected, reason))
+        return self._give_up(partial(self._rejected, reason))
 
     async def __aenter__(self) -> AsyncJob:
         if self._in_use:
@@ -473,6 +583,7 @@ class AsyncJob:
             self._in_use = False
             raise
         self._claim.guard()
+        self._writes = Writes()
         if (seconds := self._hold_seconds) is not None:
             self._held_until = clock() + seconds  # the timer is late if the event loop is blocked
             subject = f"its item of {self._tickets.subject}"
@@ -482,7 +593,8 @@ class AsyncJob:
 
     async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         claim, wait = self._claim, self._tickets.wait(self._client)
-        outcome: Outcome = partial(self._released, 0)
+        outcome: Outcome = partial(self._failed, _LOST)
+        forgotten = self._writes.forgotten() if self._writes else []
         try:
             if self._given_up is not None:
                 outcome = self._given_up
@@ -490,19 +602,35 @@ class AsyncJob:
                 reason = _describe(error, _[0] if _ else None)
                 is_failure = issubclass(error, Exception)
                 outcome = partial(self._failed, reason) if is_failure else partial(self._stopped, reason)
-            elif not claim.lease._inherited and (self.lost or not await wait.outlast(claim.finish)):
-                outcome = partial(self._failed, _LOST)
-                raise lost(_LOST)
+            elif forgotten:
+                reason = f"the job is not done, because `await` is missing before {forgotten[0]}"
+                outcome = partial(self._failed, reason)
+                raise RuntimeError(reason)
+            elif not claim.lease._inherited:
+                # An unconfirmed lease may be alive. The deletion compares the claim, so the store decides.
+                claim.is_finished = not self._knows_loss and clock() < self._held_until
+                if not (claim.is_finished and await self._unless_stopped(wait, claim.finish)):
+                    raise lost(_LOST)
         finally:
-            self._in_use = False
+            self._in_use, self._writes = False, None
             if self._limit is not None and not claim.lease._inherited:
                 self._limit.cancel()
-            await claim.close(outcome, wait.cleanup_seconds)
+            is_urgent = self._waits_for_cleanup or claim.may_have_item or self._queue.stopped
+            await claim.close(outcome, wait.cleanup_seconds if is_urgent else 0)
+
+    async def _unless_stopped(self, wait: Wait, step: Callable[[CoreClient], Awaitable[bool]]) -> bool:
+        """Retry a step, but let a stopped worker exit when its lease would have expired."""
+        try:
+            async with self._queue._stop.waiting(self._claim.lease.ttl):
+                return await wait.outlast(step)
+        except QueueStoppedError:
+            raise lost("The queue was stopped, and the cluster has not confirmed the job's end.") from None
 
     async def _take(self, wait: Wait) -> bool:
         """Wait for an item, and claim it. Return False if there was none in time."""
         self._claim, self._held_until = Claim(self._client, self._tickets, self._ttl), math.inf
         item = self._item = self._given_up = None
+        self._knows_loss = False
         worker = IdleWorker(self._client, self._queue._search, wait)
         try:
             async with self._queue._stop.waiting():
@@ -541,7 +669,7 @@ class AsyncJob:
                 return None
             ticket, item = taken
             if item is not None and not claim.lease.lost:
-                self._attempt = ticket.attempts
+                self._attempt, self._id = ticket.attempts, id_text(ticket.id)
                 return item
             if item is None:
                 await claim.finish(client)
@@ -555,16 +683,19 @@ class AsyncJob:
         await self._claim.close(self._untouched, 0)
         self._claim = Claim(self._client, self._tickets, self._ttl)
 
-    async def _give_up(self, outcome: Outcome) -> None:
-        claim = self._claim
-        if claim.lease._inherited:
+    def _give_up(self, outcome: Outcome) -> Coroutine[Any, Any, None]:
+        """Choose the outcome at once, so that the end of the block applies it if ``await`` is missing."""
+        if self._claim.lease._inherited:
             raise forks.parents("the job")
         if not self._in_use or self._item is None or self._given_up is not None:
             raise RuntimeError("the job has no item: call `release` or `reject` once, in its `with` block")
         self._given_up, self._held_until = outcome, 0.0
+        return self._move_on(self._claim, outcome)
+
+    async def _move_on(self, claim: Claim, outcome: Outcome) -> None:
         wait = self._tickets.wait(self._client)
         wait.has_worked = False  # a refusal must not hold up a stop; the end of the block tries again
-        if not await wait.outlast(lambda one: claim.give_up(one, outcome)):
+        if not await self._unless_stopped(wait, lambda one: claim.give_up(one, outcome)):
             raise lost("The job's lease has ended, so another worker may have the item.")
 
     # -- where the ticket goes if the item is not done -----------------------------------------------------
@@ -606,11 +737,17 @@ def _is(argument: object, *types: type) -> bool:
 
 
 def _delay(duration: Seconds, name: str) -> float:
-    """Return a delay in seconds. Raises TypeError or ValueError."""
+    """Return a delay in seconds. One that was computed from a time may just have passed."""
     seconds = seconds_of(duration, name)
-    if seconds is None or not 0 <= seconds < 2**40:
-        raise ValueError(f"{name} must be finite and not negative, as in {name}=30, not {duration!r}")
-    return seconds
+    if seconds is None or not -(2**40) < seconds < 2**40:
+        raise ValueError(f"{name} must be finite, as in {name}=30, not {duration!r}")
+    return max(seconds, 0)
+
+
+def _id(item_id: Text) -> bytes:
+    if not (_is(item_id, str, bytes) and item_id):
+        raise ValueError(f'id is a str or bytes that is not empty, as in id="order-17", not {item_id!r}')
+    return item_id if isinstance(item_id, bytes) else item_id.encode(errors="surrogateescape")
 
 
 def _describe(error: type[BaseException], exception: object) -> str:

@@ -1,5 +1,6 @@
 """The blocking form of ``recipes/queue.py``. Written by ``scripts/blocking_client.py``."""
 
+from collections.abc import Callable
 from typing import Any, final
 
 from kvorum.client import limits
@@ -7,10 +8,11 @@ from kvorum.client.blocking.recipes.transaction import Transaction
 from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.keys import Text
-from kvorum.client.mistakes import OMITTED
 from kvorum.client.operations import Comparison
 from kvorum.client.recipes.queue import AsyncJob, AsyncQueue
+from kvorum.client.recipes.queueing import workers
 from kvorum.client.recipes.queueing.census import QueueCounts
+from kvorum.client.recipes.queueing.listing import QueuedItem, State
 from kvorum.client.results import KeyValue
 from kvorum.client.threads.portal import Blocking
 
@@ -24,6 +26,8 @@ class Queue(Blocking[AsyncQueue]):
 
         with queue.job() as job:
             send(job.item.text)
+
+    A worker that takes items until it is stopped is one call: ``queue.run(handler, concurrency=4)``.
 
     Items with a smaller ``priority`` come first. Among equals, an item comes after all those whose ``put``
     had returned before its own began. An item that has failed counts as put at the time of its failure.
@@ -53,7 +57,7 @@ class Queue(Blocking[AsyncQueue]):
         *,
         priority: int = 0,
         delay: Seconds = 0,
-        id: Text = OMITTED,
+        id: Text | None = None,
         txn: Transaction | None = None,
     ) -> bool:
         """Add an item.
@@ -64,7 +68,8 @@ class Queue(Blocking[AsyncQueue]):
             delay: How long no worker gets the item. It may take a second or two longer.
             id: Makes the put safe to repeat. Another put with this ID adds nothing while the item exists, and
                 for 10 minutes after it is done. Discarding a failed item frees its ID.
-            txn: The transaction of ``transact``, to add the item only if that is committed.
+            txn: The transaction of ``transact``, to add the item only if that is committed. Its function must
+                pass it, because it may run several times.
 
         Returns:
             False if nothing was added, because the queue knows the ID.
@@ -85,7 +90,7 @@ class Queue(Blocking[AsyncQueue]):
         *,
         priority: int = 0,
         delay: Seconds = 0,
-        id: Text = OMITTED,
+        id: Text | None = None,
         txn: Transaction | None = None,
     ) -> bool:
         """Add an item as JSON, like ``put``. Raises TypeError or ValueError if JSON cannot express it."""
@@ -153,11 +158,60 @@ class Queue(Blocking[AsyncQueue]):
             ),
         )
 
+    def run(
+        self,
+        handler: Callable[[Job], object],
+        *,
+        concurrency: int = 1,
+        hold_seconds: Seconds | None = None,
+        grace_seconds: Seconds | None = limits.QUEUE_GRACE_SECONDS,
+        attempts: int = limits.QUEUE_ATTEMPTS,
+        retry_seconds: Seconds | None = None,
+        ttl: Ttl = 10,
+    ) -> None:
+        """Call a function for each item, at least once, until ``stop``. It installs no signal handler.
+
+        An item is done when the handler returns. If it raises an exception, that is logged, and the item is
+        retried as after the block of ``job``. A cancellation of this call, or an exception from a signal
+        handler, gives all items back at once.
+
+        At a limit, an async handler is cancelled. A blocking one runs in a daemon thread, which Python cannot
+        interrupt, so it may continue while another thread gets its item. Guard its writes with ``job.held``.
+
+        Args:
+            handler: Gets each job.
+            concurrency: How many jobs run at the same time.
+            hold_seconds: After how long a job fails with ``TimeoutError``. None means no limit.
+            grace_seconds: How long jobs may continue after ``stop``. Their items are then given back, without
+                using up an attempt. None means no limit.
+            attempts: As for ``job``.
+            retry_seconds: As for ``job``.
+            ttl: As for ``job``.
+
+        Raises:
+            EtcdError: The first use of the queue is refused, or the client was closed. Outages and later
+                refusals only delay the work.
+        """
+        workers.check_handler(handler, is_blocking=True)
+        workers.run_in_threads(
+            self._portal,
+            lambda in_thread: self._inner.run(
+                in_thread,
+                concurrency=concurrency,
+                hold_seconds=hold_seconds,
+                grace_seconds=grace_seconds,
+                attempts=attempts,
+                retry_seconds=retry_seconds,
+                ttl=ttl,
+            ),
+            lambda job: handler(Job.wrap(self._portal, job)),
+        )
+
     def stop(self) -> None:
         """Let this object take no more items. A signal handler or any thread may call this.
 
-        Jobs that have an item continue. Waiting and later calls of ``job`` and ``get`` raise
-        ``QueueStoppedError``. Other objects for the same queue are not affected.
+        Jobs that have an item continue, and ``run`` then returns. Waiting and later calls of ``job`` and
+        ``get`` raise ``QueueStoppedError``. Other objects for the same queue are not affected.
         """
         return self._inner.stop()
 
@@ -165,6 +219,28 @@ class Queue(Blocking[AsyncQueue]):
     def stopped(self) -> bool:
         """Whether ``stop`` was called. A long job can then save its progress, and ``release`` its item."""
         return self._inner.stopped
+
+    def items(self, state: State, *, limit: int = 100, after: str | None = None) -> list[QueuedItem]:
+        """Return a page of the items that are ``waiting``, ``delayed``, ``running`` or ``failed``.
+
+        An item that changes its state between two pages can be missed or repeated.
+
+        Args:
+            state: Which items, as in ``counts``.
+            limit: The most items in the page. Only the last page has fewer.
+            after: The ``position`` of the last item of the previous page.
+        """
+        return self._portal.run(self._inner.items(state, limit=limit, after=after))
+
+    def cancel(self, id: Text) -> bool:
+        """Remove the waiting, delayed or failed item with an ID, which is then free for a new item.
+
+        This reads the keys of the items before it, so it takes longer in a long queue.
+
+        Returns:
+            False if there is no such item, or a worker has it.
+        """
+        return self._portal.run(self._inner.cancel(id))
 
     def failed(self) -> list[KeyValue]:
         """Return the items that are set aside. To discard one, delete its ``key``."""
@@ -212,7 +288,9 @@ class Job(Blocking[AsyncJob]):
     give the item back like ``release``. Only after 20 such stops do they count as failures, because the item
     itself then probably causes them, as with a time limit that it always exceeds.
 
-    During an outage, the end of the block waits until it can delete the item.
+    During an outage, the end of the block waits until it can delete the item, but only for ``ttl`` seconds
+    once the queue is stopped. If the block has dropped a write of this client that it has not awaited, its
+    end raises ``RuntimeError``, and the item is retried.
 
     The errors below are raised at the beginning of the block.
 
@@ -232,6 +310,11 @@ class Job(Blocking[AsyncJob]):
         return self._inner.item
 
     @property
+    def id(self) -> str | None:
+        """The ID with which the item was put. Releases before 0.5.0 did not store it."""
+        return self._inner.id
+
+    @property
     def attempt(self) -> int:
         """The number of this attempt, from 1."""
         return self._inner.attempt
@@ -243,7 +326,7 @@ class Job(Blocking[AsyncJob]):
 
     @property
     def lost(self) -> bool:
-        """Whether another worker may have the item. The end of the block then leaves it in the queue."""
+        """Whether another worker may have the item. Once you have seen that, the item stays in the queue."""
         return self._inner.lost
 
     def release(self, *, delay: Seconds = 0) -> None:
@@ -268,7 +351,7 @@ class Job(Blocking[AsyncJob]):
         Raises:
             LeaseNotFoundError: The job was lost, and another worker has dealt with the item.
         """
-        self._portal.run(self._inner.reject(reason))
+        self._portal.finish(self._inner.reject(reason))
 
     def __enter__(self) -> Job:
         self._portal.enter(self._inner)

@@ -16,7 +16,7 @@ from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError
 from kvorum.client.expiry import Ttl
 from kvorum.client.operations import Comparison, Delete, Get, Operation, Put, Txn, lease_of, missing, version
 from kvorum.client.recipes.leases import revoke
-from kvorum.client.recipes.queueing.tickets import CLAIM, Ticket, Tickets, reads_of
+from kvorum.client.recipes.queueing.tickets import CLAIM, Ticket, Tickets, ranges, reads_of
 from kvorum.client.recipes.waiting import is_deletion
 from kvorum.client.results import KeyValue, txn_result
 from kvorum.proto import rpc_pb2 as pb
@@ -36,6 +36,8 @@ class Claim:
         self.lease: Final = client.lease(ttl)
         self.ticket: Ticket | None = None
         self.may_have_item = False
+        self.is_finished = False
+        """Whether the work is complete, so that the item is done if the claim still exists."""
         self._is_in_doubt = False
         self._requests = 0
         self._watching: asyncio.TimerHandle | asyncio.Task[None] | None = None
@@ -72,17 +74,19 @@ class Claim:
         done = await client.call("KV/Txn", request, pb.TxnResponse, repeatable=True)
         if done.succeeded:
             self._requests += 1
-            position, data = tickets.chosen(done)
-            if position >= 0:
-                self.ticket = free[position].started(limit, key)
-                return self.ticket, data
+            if chosen := tickets.chosen(free, done):
+                self.ticket = chosen[0].started(limit, key)
+                return self.ticket, chosen[1]
         else:
             running, claims = reads_of(txn_result(done))
             self._requests = claims[0].version if claims else 0
             if running and not claims:
                 self._lose()
             for self.ticket in tickets.parse(running):
-                return self.ticket, await client.get(tickets.key("data", self.ticket.item))
+                data, ids = await ranges(
+                    client, *(Get(tickets.key(k, self.ticket.item)) for k in ("data", "ids"))
+                )
+                return self.ticket._replace(id=ids[0].value if ids else b""), next(iter(data), None)
         self.may_have_item = False
         return None
 
@@ -145,7 +149,9 @@ class Claim:
 
     async def _close(self, outcome: Outcome) -> None:
         try:
-            await self._tickets.wait(self._client).outlast(lambda one: self.give_up(one, outcome))
+            wait = self._tickets.wait(self._client)
+            if not (self.is_finished and await wait.outlast(self.finish)):
+                await wait.outlast(lambda one: self.give_up(one, outcome))
         except EtcdError as error:  # it must not replace the exception of the block
             _LOGGER.warning("cannot give back an item of %s: %s", self._tickets.subject, error)
         await revoke(self._client, self.lease)

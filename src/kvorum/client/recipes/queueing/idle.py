@@ -6,6 +6,7 @@ who has an item. So a worker without such a key may always take an item.
 """
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -43,19 +44,21 @@ class Stop:
                 end()
 
     @asynccontextmanager
-    async def waiting(self) -> AsyncIterator[None]:
-        """Cancel the block after ``set``, and raise QueueStoppedError."""
+    async def waiting(self, seconds: float = 0) -> AsyncIterator[None]:
+        """Cancel the block after ``set`` and some more seconds, and raise QueueStoppedError."""
 
         def expire() -> None:
-            if key in self._waits and not scope.expired():
-                scope.reschedule(0)
+            if key in self._waits and scope.when() is None and seconds < math.inf:
+                scope.reschedule(now() + seconds)
 
         key = object()  # ``expire`` must not refer to itself, or only the garbage collector frees the task
         end = partial(asyncio.get_running_loop().call_soon_threadsafe, expire)
         try:
             async with asyncio.timeout(None) as scope:
                 self._waits[key] = end
-                if not self.is_set:
+                if self.is_set:
+                    expire()
+                if seconds or not self.is_set:
                     yield
                     return
         except TimeoutError:

@@ -95,12 +95,18 @@ class OldItems:
         counts: Counter[str] = Counter()
         for keys in (self.items, self.aside):
             async for kv in client.scan(keys, revision=revision, keys_only=True):
-                if self.kind(kv.key) == b"aside":
-                    counts["failed"] += 1
-                elif self.kind(kv.key):
-                    held = "later" if kv.key.startswith(self._all + b"items/~") else "running"
-                    counts[held if self._claim(kv.key) in taken else "ready"] += 1
+                if self.kind(kv.key):
+                    counts[self._state(kv.key, is_taken=self._claim(kv.key) in taken)] += 1
         return counts
+
+    async def state(self, client: CoreClient, item: KeyValue) -> str:
+        """Return under which name ``counts`` has an item."""
+        return self._state(item.key, is_taken=await client.get(self._claim(item.key)) is not None)
+
+    def _state(self, key: bytes, *, is_taken: bool) -> str:
+        if self.kind(key) == b"aside":
+            return "failed"
+        return "ready" if not is_taken else "later" if key.startswith(self._all + b"items/~") else "running"
 
     async def failed(self, client: CoreClient) -> list[KeyValue]:
         """Return the items that are set aside."""

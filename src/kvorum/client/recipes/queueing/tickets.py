@@ -6,7 +6,7 @@
     running/<lease>          the ticket of an item that a worker has taken
     running/<lease>/claim    exists while that worker has it, because it belongs to the worker's lease
     failed/<item>            the ticket of an item that is set aside
-    ids/<item>               for an item with an ID. When the item is done, this key gets a lease.
+    ids/<item>               the item's ID, or nothing from 0.4.0. It gets a lease when the item is done.
     clock, idle/<lease>      see ``clock.py`` and ``idle.py``
 
 Each item has one ticket, and each change of its state is one transaction that moves the ticket. Programs may
@@ -67,6 +67,8 @@ class Ticket(NamedTuple):
     error: str = ""
     key: bytes = b""
     revision: int = 0
+    id: bytes = b""
+    """The ID, if the ticket is new or was just taken."""
 
     @property
     def value(self) -> str:
@@ -85,7 +87,7 @@ class Ticket(NamedTuple):
 
     def started(self, limit: int, key: bytes) -> Ticket:
         """Return the ticket of the next attempt."""
-        return Ticket(self.item, self.order, self.attempts + 1, limit, self.stops, "", key)
+        return Ticket(self.item, self.order, self.attempts + 1, limit, self.stops, "", key, 0, self.id)
 
     def behind(self, revision: int) -> Ticket:
         """Return the ticket with a place behind the items of its priority that were put before a revision."""
@@ -100,6 +102,10 @@ def order_of(priority: int, revision: int) -> str:
 def item_name(item_id: bytes = b"") -> str:
     """Return the last part of a new item's keys."""
     return hashlib.sha256(item_id).hexdigest()[:_HASH_DIGITS] if item_id else os.urandom(10).hex()
+
+
+def id_text(item_id: bytes) -> str | None:
+    return item_id.decode(errors="surrogateescape") or None
 
 
 @final
@@ -191,7 +197,10 @@ class Tickets:
 
     def creation(self, ticket: Ticket, due: int = 0) -> list[Put]:
         """Return the writes for a new item, without its value."""
-        return [self.ready(ticket, due), *([Put(self.key("ids", ticket.item), "")] if ticket.has_id else [])]
+        return [
+            self.ready(ticket, due),
+            *([Put(self.key("ids", ticket.item), ticket.id)] if ticket.has_id else []),
+        ]
 
     async def add(
         self,
@@ -270,11 +279,15 @@ class Tickets:
             choice.compare.add(key=ticket.key, target=_MOD, mod_revision=ticket.revision)
             taking = choice.success.add().request_txn
             taking.success.add().request_range.key = data + ticket.item.encode()
+            if ticket.has_id:
+                taking.success.add().request_range.key = self.key("ids", ticket.item)
             write(ticket, taking)
             branch = choice.failure
 
-    def chosen(self, response: pb.TxnResponse) -> tuple[int, KeyValue | None]:
-        """Return which ticket of an ``offer`` was taken, or -1, and its data."""
+    def chosen(
+        self, tickets: Sequence[Ticket], response: pb.TxnResponse
+    ) -> tuple[Ticket, KeyValue | None] | None:
+        """Return the ticket of an ``offer`` that was taken, with its ID, and its data."""
         hints, position = self.hints, 0
         hints.has_worked = True
         while response.responses:
@@ -283,11 +296,13 @@ class Tickets:
                 hints.width = min(
                     limits.QUEUE_CANDIDATES, max(hints.width - 1, position + 1 + 3 * bool(position))
                 )
-                data = response.responses[0].response_txn.responses[0].response_range.kvs
-                return position, key_value(data[0]) if data else None
+                ticket, reads = tickets[position], response.responses[0].response_txn.responses
+                if ticket.has_id and (ids := reads[1].response_range.kvs):
+                    ticket = ticket._replace(id=ids[0].value)
+                return ticket, key_value(data[0]) if (data := reads[0].response_range.kvs) else None
             position += 1
         hints.width = limits.QUEUE_CANDIDATES
-        return -1, None
+        return None
 
 
 def reads_of(done: TxnResult) -> list[KeyValues]:
