@@ -84,7 +84,7 @@ def restoration(config: Config, params: Mapping[str, Any], bump: int | None) -> 
     )
     if not (
         config.auto_repair or config.auto_join
-    ):  # then nobody could join, and the operator keeps the lists
+    ):  # no member could join, so the operator keeps the lists
         return wanted
     return replace(
         wanted, choose_members=partial(_choose_members, wanted, is_given=bool(params["initial_cluster"]))
@@ -205,7 +205,7 @@ def rejoin() -> None:
             EXIT_ERROR, f"{problem}; start the others or the survivor first, or see kvorumctl doctor"
         )
     if not any(status.admits for status in others):
-        problem = "the running members admit nobody without --auto-repair"
+        problem = "the running members admit no member without --auto-repair"
         raise CtlError(EXIT_ERROR, f"{problem}; give them that flag, or follow the procedure replace-member")
     systemctl("stop")
     with stopped(host):
