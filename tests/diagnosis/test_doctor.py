@@ -8,6 +8,7 @@ import pytest
 from kvorum.client import ListedMember, Status
 from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import Facts, MemberFacts, add_metrics
+from kvorum.diagnosis.doctor.key_space import KeySpace
 from kvorum.diagnosis.doctor.observe import AtAddress, Sign
 from kvorum.diagnosis.doctor.reach import Reach
 from kvorum.diagnosis.leases import LeaseSample
@@ -244,6 +245,17 @@ def test_a_long_history_is_a_finding_only_if_nothing_compacts_it():
     assert commands(uncompacted_seconds=300, compact_revision=7) == []
     assert commands(uncompacted_seconds=200_000, compact_revision=7) == [["kvorumctl compaction 490000"]]
     assert commands(uncompacted_seconds=200_000, compact_revision=450_000) == []
+
+
+def test_a_short_history_is_a_finding_if_it_will_soon_fill_the_quota():
+    def causes(history=200, age=3600, pause=3600):
+        space = {"quota_bytes": 1000, "quota_used_bytes": 200, "compact_revision": 499_000}
+        facts = {"uncompacted_seconds": pause, **space}
+        first = member(1, key_space=KeySpace(1, 200 - history, history), history_seconds=age, **facts)
+        return [one.cause for one in report(first, member(2, **facts), member(3, **facts)).findings]
+
+    assert "fills the quota within 4 h" in causes()[0]
+    assert causes(history=50) == causes(age=200_000) == causes(pause=300) == []
 
 
 def test_a_slow_leader_hands_over_to_a_member_with_a_good_disk():

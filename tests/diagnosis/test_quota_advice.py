@@ -58,6 +58,7 @@ def test_a_compaction_names_its_loss_and_needs_a_measurement_or_a_backup(server,
     member = start_member(server(), flags=["--quota-backend-bytes=3000000"])
     finding = fill(member, iter(["same"] * 1000))
     assert "can no longer be read" in finding.advice
+    assert "--auto-compaction-retention" in finding.advice
     paste(finding.commands, directory=tmp_path)
     is_measured = server is process.kvorum
     assert ("and the history" in finding.cause) == is_measured

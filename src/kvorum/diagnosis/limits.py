@@ -102,7 +102,13 @@ QUOTA_WARNING_SHARE: Final = 0.8
 QUOTA_ACTION_SHARE: Final = 0.95
 """The use of the quota that needs action."""
 LONG_HISTORY_REVISIONS: Final = 100_000
-"""A shorter history is no finding, even if nothing compacts it."""
+"""A shorter history is no finding, even if nothing compacts it, unless it is about to fill the quota."""
+GROWING_HISTORY_SHARE: Final = 0.1
+"""The share of the quota from which the growth of a history counts."""
+FULL_SOON_SECONDS: Final = 3 * 24 * 3600
+"""A history that fills the quota within this time is a finding, so that it cannot do so over a weekend."""
+COMPACTION_PAUSE_SECONDS: Final = 15 * 60
+"""Its growth counts only after this time without a compaction. Kubernetes compacts every five minutes."""
 UNCOMPACTED_SECONDS: Final = 24 * 3600
 """After this time without a compaction, an earlier one no longer shows that a client compacts."""
 KEPT_REVISIONS: Final = 10_000

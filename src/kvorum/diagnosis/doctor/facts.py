@@ -26,7 +26,7 @@ from kvorum.diagnosis import inspect, leases, limits, metric_lines, other_data
 from kvorum.diagnosis.doctor import repair_status
 from kvorum.diagnosis.doctor.as_client import hosts_of, try_advertised, try_token
 from kvorum.diagnosis.doctor.balancers import look_behind
-from kvorum.diagnosis.doctor.key_space import KeySpace, measure_keys
+from kvorum.diagnosis.doctor.key_space import KeySpace, history_age, measure_keys, seconds_until_full
 from kvorum.diagnosis.doctor.observe import AtAddress, observe
 from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, ProbeResults, compare, is_excused
 from kvorum.diagnosis.doctor.reach import Reach, reach_of, unanswered, usable_addresses
@@ -92,6 +92,8 @@ class MemberFacts:
     other_data: Sequence[OtherData] = ()
     key_space: KeySpace | None = None
     """One voter has it, if the quota may be a finding."""
+    history_seconds: float = 0.0
+    """That voter's ``history_age``."""
     lease_sample: LeaseSample | None = None
     """One voter has it, if leases without keys may be a finding."""
     keys: int | None = None
@@ -245,9 +247,14 @@ async def _add_uses_of_space(client: AsyncClient, members: Sequence[MemberFacts]
         one.report.quota_used_bytes >= limits.QUOTA_WARNING_SHARE * one.report.quota_bytes > 0
         for one in members
     )
+    may_fill = False
+    if voters and (first := voters[0]).is_kvorum and first.status:
+        age = await history_age(client, first.endpoint, first.status.revision, first.report)
+        first.history_seconds = age
+        may_fill = seconds_until_full(first.report, first.report.quota_used_bytes, age) is not None
     if (
         voters
-        and is_full
+        and (is_full or may_fill)
         and (not is_repeated or voters[0].report.quota_used_bytes <= limits.REPEATEDLY_READ_BYTES)
     ):
         voters[0].key_space = await measure_keys(client)

@@ -1,11 +1,14 @@
 """Measures whether current values or their history fill the quota, because a compaction cannot be undone."""
 
 import asyncio
+import time
 from contextlib import aclosing
 from typing import Final, NamedTuple, final
 
 from kvorum.client import EVERYTHING, AsyncClient, EtcdError
-from kvorum.diagnosis import space
+from kvorum.diagnosis import limits, space
+from kvorum.diagnosis.times import spans_of
+from kvorum.proto.checkup_pb2 import VitalsResponse
 
 _MEASURE_SECONDS: Final = 10.0
 _OVERHEAD_BYTES: Final = 35
@@ -36,3 +39,22 @@ async def measure_keys(client: AsyncClient) -> KeySpace | None:
     return KeySpace(
         total.keys, total.current_bytes + _OVERHEAD_BYTES * total.keys, history if is_known else None
     )
+
+
+async def history_age(client: AsyncClient, endpoint: str, revision: int, report: VitalsResponse) -> float:
+    """Return the seconds in which a history has grown, at the rate of its newer half. 0 means unknown."""
+    if (
+        report.uncompacted_seconds <= limits.COMPACTION_PAUSE_SECONDS
+        or report.quota_used_bytes < limits.GROWING_HISTORY_SHARE * report.quota_bytes
+    ):
+        return 0.0
+    (span,) = (await spans_of(client, [endpoint], [(report.compact_revision + revision) // 2])).values()
+    return max(0.0, 2 * (time.time() - span.earliest_ms / 1000)) if span.earliest_ms else 0.0
+
+
+def seconds_until_full(report: VitalsResponse, history_bytes: int, age_seconds: float) -> float | None:
+    """Return when a history that keeps growing will have filled the quota, if that is soon."""
+    if not age_seconds or not history_bytes >= limits.GROWING_HISTORY_SHARE * report.quota_bytes > 0:
+        return None
+    seconds = max(0, report.quota_bytes - report.quota_used_bytes) / history_bytes * age_seconds
+    return seconds if seconds <= limits.FULL_SOON_SECONDS else None

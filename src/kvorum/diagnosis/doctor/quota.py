@@ -1,5 +1,6 @@
 """The doctor's checks of the space: the quota, the history, and leases that clients have left behind."""
 
+import math
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -9,7 +10,7 @@ from kvorum.base.procedures import compact_history
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import MemberFacts
 from kvorum.diagnosis.doctor.findings import endpoints_of, name_of
-from kvorum.diagnosis.doctor.key_space import KeySpace
+from kvorum.diagnosis.doctor.key_space import KeySpace, seconds_until_full
 from kvorum.diagnosis.leases import MIN_TTL_MINUTES
 from kvorum.diagnosis.members import alarms_of, is_corrupt
 from kvorum.diagnosis.other_data import LEASES, V2_KEYS, OtherData
@@ -61,6 +62,8 @@ def quota_findings(
         history = "" if keys.history_bytes is None else f", and the history {human_bytes(keys.history_bytes)}"
         evidence.append(f"Current values take {human_bytes(keys.current_bytes)}{history}.")
     advice, compaction = _compaction(members, full, keys, shell)
+    if compaction and _is_uncompacted(members, limits.COMPACTION_PAUSE_SECONDS):
+        advice += f" {_automatic_compaction(members)}"
     commands = [shell.ctl("du")]
     if any(data.kind == LEASES for data in others) and any(one.report.keyless_leases for one in members):
         about, prune = _pruning(members, shell)
@@ -158,22 +161,44 @@ def _pruning(members: Sequence[MemberFacts], shell: Shell) -> tuple[str, list[st
 
 
 def history_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Finding]:
-    """Yield a finding if the history is long, and nothing seems to compact it."""
+    """Yield a finding if the history is long or will soon fill the quota, and nothing seems to compact it."""
     revision = max((one.status.revision for one in members if one.status), default=0)
-    known = [one for one in members if one.status and "history" not in one.unchecked]
-    compacted = max((one.report.compact_revision for one in known), default=0)
-    idle_seconds = min((one.report.uncompacted_seconds for one in known), default=0.0)
+    compacted = max((one.report.compact_revision for one in members), default=0)
     kept = revision - compacted
-    if kept < limits.LONG_HISTORY_REVISIONS or idle_seconds <= (
-        limits.UNCOMPACTED_SECONDS if compacted else 0
-    ):
-        return
     last = f"The last compaction was at revision {compacted}." if compacted else "It was never compacted."
-    revision -= limits.KEPT_REVISIONS
     summary, evidence = "Nothing compacts the history", f"The history has {kept:,} revisions. {last}"
-    advice = f"Use --auto-compaction-retention=1h, or compact once. {compact_history(revision)}"
+    growth = (
+        "".join(map(_growth, members)) if _is_uncompacted(members, limits.COMPACTION_PAUSE_SECONDS) else ""
+    )
+    is_long = kept >= limits.LONG_HISTORY_REVISIONS and _is_uncompacted(members, limits.UNCOMPACTED_SECONDS)
+    if not (is_long or growth):
+        return
+    evidence += growth
+    revision -= min(limits.KEPT_REVISIONS, kept // 10)
+    advice = f"{_automatic_compaction(members)} Or compact once. {compact_history(revision)}"
     commands = [shell.ctl("compaction", str(revision))]
     yield Finding("warning", "history", "", summary, evidence, advice, commands, group="long-history")
+
+
+def _growth(one: MemberFacts) -> str:
+    size = (one.key_space and one.key_space.history_bytes) or 0
+    if (seconds := seconds_until_full(one.report, size, one.history_seconds)) is None:
+        return ""
+    hours = max(1, math.ceil(seconds / 3600))
+    return f" It takes {human_bytes(size)}, and at this rate fills the quota within {hours} h."
+
+
+def _is_uncompacted(members: Sequence[MemberFacts], seconds: float) -> bool:
+    """Return whether no member compacts by itself, and no client has done so within that time."""
+    known = [one.report for one in members if one.status and "history" not in one.unchecked]
+    least = seconds if any(one.compact_revision for one in known) else 0
+    return min((one.uncompacted_seconds for one in known), default=0.0) > least
+
+
+def _automatic_compaction(members: Sequence[MemberFacts]) -> str:
+    busy = ", and --auto-compaction-near-quota if two hours of it may not fit"
+    flags = f"--auto-compaction-retention=1h{busy if all(one.is_kvorum for one in members) else ''}"
+    return f"To keep the history from filling the quota, use {flags}."
 
 
 def _quota_share(one: MemberFacts) -> float:

@@ -108,6 +108,7 @@ class CheckupService:
         now = node.timers.time()
         of_cpu, of_disk = causes_of(slow, node.ready.timeline.stalls)
         compacted = node.background_jobs.compaction_times.last_ended or self._started
+        compacts = config.compaction_retention() or config.auto_compaction_near_quota
         response = pb.VitalsResponse(
             release=__version__,
             commit=COMMIT,
@@ -115,7 +116,7 @@ class CheckupService:
             quota_bytes=config.quota_bytes,
             quota_used_bytes=node.store.backend.quota_used_bytes,
             compact_revision=node.store.compact_revision,
-            uncompacted_seconds=0 if config.compaction_retention() else now - compacted,
+            uncompacted_seconds=0 if compacts else now - compacted,
             slow_syncs=len(slow),
             slow_sync_seconds=sum(sync.seconds for sync in slow),
             slow_sync_cpu_seconds=of_cpu,
