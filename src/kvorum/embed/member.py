@@ -18,9 +18,10 @@ from kvorum.embed.failures import Failures, MemberDiedError, OnFailure
 from kvorum.embed.flags import TEMPORARY, FlagValue, check_client_urls, hidden_flags, merge_flags
 from kvorum.embed.options import NO_PEERS, USUAL_TIMEOUT, Options
 from kvorum.embed.peers import Peers, hidden_peers
-from kvorum.embed.ports import MemberPorts, is_in_use
+from kvorum.embed.ports import MemberPorts
 from kvorum.embed.run import STOP_SECONDS, Run
 from kvorum.member.process.fork_client import FAILPOINTS_FROM_INPUT, FOLLOWS_PEERS, clean_environment, starter
+from kvorum.storage.lock_files import is_in_use
 lazy from kvorum.runtime import failpoint
 
 _STDOUT: Final = ("stdout", "/dev/stdout")

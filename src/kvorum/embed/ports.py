@@ -8,10 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
-from kvorum.base.presence import exists
-lazy from kvorum.storage import layout
-lazy from kvorum.storage.wal.errors import WalLockedError
-lazy from kvorum.storage.wal.segments import LOCK_NAME, wait_for_lock
+from kvorum.storage.lock_files import is_in_use
 
 _FILE: Final = "embedded-ports"
 """In the data directory, beside the folder that a repair replaces."""
@@ -82,16 +79,3 @@ def _read(data_dir: str) -> tuple[int, int]:
         if record["inode"] == os.stat(data_dir).st_ino and all(0 < one < 1 << 16 for one in (client, peer)):
             return client, peer
     return 0, 0
-
-
-def is_in_use(data_dir: str) -> bool:
-    """Return whether a member has the lock on a directory."""
-    try:
-        folder = layout.member_folder(Path(data_dir))
-        if exists(folder / LOCK_NAME):
-            wait_for_lock(str(folder), 0).release()
-    except WalLockedError:
-        return True
-    except OSError:  # the start reports it
-        pass
-    return False

@@ -10,19 +10,13 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import Final, final
 
-from kvorum.base.presence import exists
 from kvorum.embed.failures import Failures, died
 from kvorum.embed.log import RunLog
-from kvorum.member.process.fork_client import Starter
-lazy from kvorum.server.crashes import CRASHES
-lazy from kvorum.storage.layout import DATABASE_FILE, MEMBER, member_folder
-lazy from kvorum.storage.mvcc.lmdb.library import remove_semaphores
-lazy from kvorum.storage.mvcc.lmdb.walk import proven_damage
-lazy from kvorum.storage.wal.errors import WalLockedError
-lazy from kvorum.storage.wal.segments import LOCK_NAME, wait_for_lock
+from kvorum.member.process.fork_client import Starter, clean_environment
+from kvorum.runtime.system import interpreter
+from kvorum.storage.lock_files import remove_leftovers
 
 STOP_SECONDS: Final = 20.0
 
@@ -200,8 +194,8 @@ class Run:
         self._ready.clear()
         if not (self.is_end_wanted or self._parent.is_closed):
             reason = "the process that starts members was killed" if self.process.is_orphan else ""
-            if status < 0 and status in CRASHES:
-                reason = str(proven_damage(os.path.join(self._data_dir, MEMBER, "snap", DATABASE_FILE)) or "")
+            if status < 0 and -status not in (signal.SIGKILL, signal.SIGTERM):
+                reason = _damage(status, self._data_dir)
             error = died(name, status, reason or self.log.last_words)
             failures.report(error, is_raised=self.is_awaited and not self.endpoints)
 
@@ -211,17 +205,14 @@ class Run:
             return
         with self._cleaning:
             if not self._is_cleaned:
-                _remove_leftovers(self._data_dir)
+                remove_leftovers(self._data_dir)
                 self._is_cleaned = True
 
 
-def _remove_leftovers(data_dir: str) -> None:
-    """Remove the semaphores of a member that has ended, unless another member is using its directory."""
-    with suppress(OSError, WalLockedError):
-        folder = member_folder(Path(data_dir))
-        if exists(folder / LOCK_NAME):
-            lock = wait_for_lock(str(folder), 0)
-            try:
-                remove_semaphores(str(folder))
-            finally:
-                lock.release()
+def _damage(status: int, data_dir: str) -> str:
+    """Return the damage that explains a crash, if any. A child looks for it, which loads the storage code."""
+    with suppress(OSError):
+        command = [*interpreter.module_command("kvorum.member.process.after_crash"), str(status), data_dir]
+        environment = clean_environment({"PYTHONPATH": os.pathsep.join(interpreter.search_path())})
+        return os.fsdecode(subprocess.run(command, env=environment, capture_output=True, check=False).stdout)
+    return ""

@@ -27,6 +27,8 @@ from kvorum.base.presence import exists, is_dir
 MEMBER: Final = "member"
 CONVERTED_SUFFIX: Final = ".kvorum"
 UNFINISHED_SUFFIX: Final = ".tmp"
+LOCK_NAME: Final = "lock"
+"""The lock file in the member directory; it has the PID of the process that uses the directory."""
 DATABASE_FILE: Final = "db"
 OLD_DATABASE_FILE: Final = "kvorum.lmdb"
 REVISION_TIMES_FILE: Final = "revision-times"

@@ -22,7 +22,7 @@ from kvorum.sim.parts import silent_log
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.decode import range_of
 from kvorum.state.apply.value_order import SORTED_BYTES
-from kvorum.storage.mvcc.lmdb.library import lock_path
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.scan import STEP_KEYS
 from kvorum.storage.mvcc.store import Store
 from tests.state.apply.test_range import expected

@@ -32,8 +32,8 @@ from kvorum.server.snapshots.transfer import (
 )
 from kvorum.state.lease import codec
 from kvorum.state.lease.lessor import Lessor
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.revision import pack_revision
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.unfinished import UNFINISHED_REVISION

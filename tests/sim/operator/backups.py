@@ -8,8 +8,8 @@ from kvorum.member.migrate import new_cluster
 from kvorum.member.start.initial_cluster import initial_members
 from kvorum.sim.platform import programs
 from kvorum.sim.platform.machine import SEGMENT_BYTES
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot import export_bbolt
 from kvorum.storage.snapshot.import_bbolt import import_database

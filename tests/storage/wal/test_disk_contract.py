@@ -7,8 +7,9 @@ from random import Random
 
 import pytest
 
+from kvorum.storage.lock_files import lock_like_etcd
 from kvorum.storage.wal.decoder import SECTOR_BYTES as SECTOR
-from kvorum.storage.wal.disk import OsDisk, lock_like_etcd
+from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import WalLockedError
 from kvorum.storage.wal.memdisk import MemoryDisk
 from kvorum.storage.wal.segments import wait_for_lock

@@ -11,7 +11,8 @@ from kvorum.base.presence import exists, is_file, matching
 from kvorum.member.migrate.member_folders import MemberFolders, TakeoverError, finish_step, remove_folder
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
-from kvorum.storage.wal.disk import OsDisk, lock_like_etcd
+from kvorum.storage.lock_files import lock_like_etcd
+from kvorum.storage.wal.disk import OsDisk
 
 
 @contextmanager

@@ -21,6 +21,7 @@ from kvorum.member.migrate.member_folders import (
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.runtime.system.file_sync import sync_file
+from kvorum.storage.layout import LOCK_NAME
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.ownership import hand_over
 from kvorum.storage.snapshot.export_bbolt import export
@@ -29,7 +30,6 @@ from kvorum.storage.snapshot.snap_file import Snapshotter
 from kvorum.storage.v2.dump import lacks_after, save_json
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.recovery import recover
-from kvorum.storage.wal.segments import LOCK_NAME
 from kvorum.storage.wal.wal import Wal
 
 

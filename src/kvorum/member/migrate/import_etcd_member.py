@@ -43,9 +43,10 @@ from kvorum.member.migrate.old_layout import upgrade_layout
 from kvorum.raft.types import Snapshot
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
+from kvorum.storage.layout import LOCK_NAME
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import BulkWriter
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.bbolt_format import BboltError
@@ -58,7 +59,6 @@ from kvorum.storage.v2.tables import NODE_TABLE, STATE_TABLE
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import WalError
-from kvorum.storage.wal.segments import LOCK_NAME
 from kvorum.telemetry.logging import Logger, hex_id
 lazy from kvorum.member.migrate.v2_replay import ReplayError, replay
 

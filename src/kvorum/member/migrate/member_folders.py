@@ -16,7 +16,7 @@ from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot, Snapsh
 from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
-from kvorum.storage.mvcc.lmdb.library import lock_path
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX, InterruptedInstallError, finish_install
 from kvorum.storage.snapshot.snap_file import SnapFileError, read_snap_file, snap_name
 from kvorum.storage.wal.disk import OsDisk

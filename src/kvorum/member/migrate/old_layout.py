@@ -25,8 +25,8 @@ from kvorum.member.migrate.etcd_original import etcd_locks, keep_original, link_
 from kvorum.member.migrate.member_folders import MemberFolders, TakeoverError, finish_step, remove_folder
 from kvorum.server.checks.log_check import find_mismatch
 from kvorum.storage import layout
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.backend import SCHEDULED_COMPACT
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import forget_record

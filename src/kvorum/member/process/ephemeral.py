@@ -33,8 +33,9 @@ from kvorum.member.process.fork_client import FAILPOINTS_FROM_INPUT
 from kvorum.member.process.parent_exit import end_with, remove_at_end
 from kvorum.runtime import failpoint
 from kvorum.storage import layout
+from kvorum.storage.layout import LOCK_NAME
 from kvorum.storage.wal.errors import WalLockedError
-from kvorum.storage.wal.segments import LOCK_NAME, wait_for_lock
+from kvorum.storage.wal.segments import wait_for_lock
 
 CLOCK: Final = "clock"
 """The name for steps of the wall clock, among those of failpoints."""

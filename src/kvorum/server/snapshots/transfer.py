@@ -40,9 +40,9 @@ from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.table_check import check_tables
 from kvorum.server.crashes import explained
 from kvorum.server.snapshots.local import LoadedState
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.errors import BackendError, fault_in
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.maintenance.install import PreparedStore, prepare
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.own_directory import check_not_replaced, is_replaced

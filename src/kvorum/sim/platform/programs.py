@@ -14,8 +14,8 @@ from functools import partial
 from typing import Final
 
 from kvorum.runtime.helpers import child
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.snapshot import compact_copy, export_bbolt, export_records, import_bbolt, import_records
 
 type Programs = Mapping[str, Callable[[Sequence[str]], int]]

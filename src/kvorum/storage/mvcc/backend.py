@@ -50,9 +50,10 @@ from kvorum.base.tables import V2_TABLE_PREFIX
 from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import FULL_SYNC, sync_path
 from kvorum.storage.layout import OLD_DATABASE_FILE
+from kvorum.storage.lock_files import reserve_lock_file
 from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
-from kvorum.storage.mvcc.lmdb.library import cause_of, open_file, reserve_lock_file
+from kvorum.storage.mvcc.lmdb.library import cause_of, open_file
 from kvorum.storage.mvcc.lmdb.walk import check_structure, writable_ranges
 from kvorum.storage.mvcc.records import RecordFile, TableRecords
 from kvorum.storage.mvcc.sync_record import Sync, SyncRecord, needs_roll_back, roll_back

@@ -29,10 +29,10 @@ from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.presence import exists
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage.damage import DamageError
+from kvorum.storage.lock_files import lock_path, remove_semaphores
 from kvorum.storage.mvcc.backend import CONSISTENT_INDEX
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
-from kvorum.storage.mvcc.lmdb.library import lock_path, remove_semaphores
 from kvorum.storage.snapshot.schema import META
 
 TEMPORARY_PREFIX: Final = "tmp"

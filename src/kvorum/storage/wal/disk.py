@@ -21,46 +21,23 @@ journal, and a write to a page that has left the cache must first read it. etcd 
 """
 
 import errno
-import fcntl
 import os
-import struct
-import sys
 from contextlib import suppress
 from typing import Final, Protocol, final
 
 from kvorum.base import presence
 from kvorum.runtime.system.file_sync import drop_cache, sync_file, sync_path
 from kvorum.runtime.system.regular_files import check_regular
+from kvorum.storage.lock_files import lock_like_etcd, unlock
 from kvorum.storage.own_directory import check_not_replaced
 
 PRIVATE_FILE_MODE: Final = 0o600
 PRIVATE_DIR_MODE: Final = 0o700
 
 _RWF_DSYNC: Final[int] = getattr(os, "RWF_DSYNC", 0)
-_OFD_SETLK: Final[int] = getattr(fcntl, "F_OFD_SETLK", -1)
 _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 REWRITE_BYTES: Final = 2 * 1024 * 1024
 """A file is rewritten in aligned parts of this size. Linux drops only whole folios, which may be as large."""
-
-
-def lock_like_etcd(handle: int, *, exclusive: bool) -> None:
-    """Lock a file until its handle is closed, with the kind of lock that etcd uses for its log.
-
-    Raises:
-        OSError: EAGAIN or EACCES if another handle has the lock.
-    """
-    if exclusive:
-        _set_lock(handle, fcntl.F_WRLCK, fcntl.LOCK_EX)
-    else:
-        _set_lock(handle, fcntl.F_RDLCK, fcntl.LOCK_SH)
-
-
-def _set_lock(handle: int, kind: int, flock_kind: int) -> None:
-    if sys.platform == "linux" and _OFD_SETLK >= 0:
-        # struct flock of Linux: short type, short whence, off_t start, off_t len, pid_t pid
-        fcntl.fcntl(handle, _OFD_SETLK, struct.pack("hhqqi4x", kind, os.SEEK_SET, 0, 0, 0))
-    else:
-        fcntl.flock(handle, flock_kind | fcntl.LOCK_NB)
 
 
 class Disk(Protocol):
@@ -157,7 +134,7 @@ class OsDisk:
     def close(self, handle: int) -> None:
         if self._locked_by.pop(handle, 0) == os.getpid():
             with suppress(OSError):  # a fork of a program that embeds the member would keep the lock
-                _set_lock(handle, fcntl.F_UNLCK, fcntl.LOCK_UN)
+                unlock(handle)
         os.close(handle)
 
     def try_lock(self, handle: int) -> bool:

@@ -19,6 +19,7 @@ from crc32c import crc32c
 
 from kvorum.runtime import failpoint
 from kvorum.storage.damage import reading
+from kvorum.storage.layout import LOCK_NAME
 from kvorum.storage.wal.content import SegmentContent
 from kvorum.storage.wal.disk import Disk, OsDisk
 from kvorum.storage.wal.errors import MissingSegmentError, MissingStartError, WalLockedError, WalNotFoundError
@@ -26,9 +27,7 @@ from kvorum.storage.wal.errors import MissingSegmentError, MissingStartError, Wa
 _LOGGER: Final = logging.getLogger(__name__)
 _NUMBERS: Final = r"([0-9a-f]{16})-([0-9a-f]{16})"
 _NAME: Final = re.compile(_NUMBERS + r"\.wal")
-LOCK_NAME: Final = "lock"
 _LOCK_RETRY_SECONDS: Final = 0.02
-"""The lock file in the member directory; it has the PID of the process that uses the directory."""
 
 
 def segment_name(sequence: int, index: int) -> str:

@@ -25,10 +25,10 @@ from kvorum.member.migrate import old_members
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.system.file_sync import sync_file, sync_path
 from kvorum.server.checks.state_hash import V2_KEYS, hash_state
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.revision import after_main
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.export_bbolt import export

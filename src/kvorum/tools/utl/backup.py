@@ -39,8 +39,8 @@ from kvorum.runtime.system.file_sync import sync_path
 from kvorum.runtime.system.platforms import require_64_bits
 from kvorum.state.apply.revision_skip import BUMP, UNSKIPPED_BELOW
 from kvorum.storage import layout
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.keyvalue import key_of
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.revision import from_etcd_key, is_tombstone, main_of
 from kvorum.storage.mvcc.store import Store

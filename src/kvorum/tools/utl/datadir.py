@@ -18,6 +18,8 @@ from kvorum.base.presence import exists, is_dir, is_file, matching
 from kvorum.raft.codec import decode_entry
 from kvorum.storage import layout
 from kvorum.storage.damage import REMEDY, reading
+from kvorum.storage.layout import LOCK_NAME
+from kvorum.storage.lock_files import lock_like_etcd
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError
 from kvorum.storage.mvcc.lmdb.files import check_format
 from kvorum.storage.mvcc.store import Store
@@ -25,12 +27,11 @@ from kvorum.storage.ownership import hand_over
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import check_digest, is_bbolt_file
 from kvorum.storage.snapshot.pending_install import awaits_install, received_path
-from kvorum.storage.wal.disk import lock_like_etcd
 from kvorum.storage.wal.errors import WalError, WalLockedError
 from kvorum.storage.wal.reader import LogReader
 from kvorum.storage.wal.record import ENTRY_TYPE, WalSnapshot
 from kvorum.storage.wal.recovery import read_log, valid_snapshots
-from kvorum.storage.wal.segments import LOCK_NAME, wait_for_lock
+from kvorum.storage.wal.segments import wait_for_lock
 
 _LOCK_RETRY_SECONDS: Final = 0.02
 

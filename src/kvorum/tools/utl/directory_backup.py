@@ -37,8 +37,8 @@ from kvorum.raft.types import NONE, ConfState, Entry, HardState
 from kvorum.runtime.helpers import process
 from kvorum.server.checks.replay import Replica
 from kvorum.server.crashes import explained
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.schema import META, SnapshotPosition, own_position
 from kvorum.storage.v2.store import V2Store

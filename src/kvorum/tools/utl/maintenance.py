@@ -15,8 +15,8 @@ from kvorum.member.migrate.member_folders import MemberFolders
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.log_note import place_of, read_note, update_note
 from kvorum.storage import layout
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.maintenance.hash import HashKvResult
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import has_record

@@ -13,11 +13,11 @@ import pytest
 
 from kvorum.base.limits import MAX_COMMIT_BYTES
 from kvorum.runtime import failpoint
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.checksum import KEY_TABLE
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.maintenance.defragment import DatabaseCopy, Defragmentation, ReplacedError
 from kvorum.storage.mvcc.maintenance.install import prepare
 from kvorum.storage.mvcc.revision import pack_revision

@@ -17,10 +17,10 @@ from kvorum.runtime import failpoint
 from kvorum.server.maintenance.background_jobs import Hashes
 from kvorum.server.maintenance.defragmentation import Defragmenter
 from kvorum.server.maintenance.precedence import Precedence
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.backend import SnapshotExpiredError
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.keyvalue import key_of
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.maintenance.check import check_database
 from kvorum.storage.mvcc.maintenance.hash import HashKvResult
 from kvorum.storage.mvcc.maintenance.install import PreparedStore, prepare

@@ -22,7 +22,7 @@ from kvorum.features.archive.names import ChangesFile, FullSnapshot, Position
 from kvorum.raft.types import Entry
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.replay import Replica
-from kvorum.storage.mvcc.lmdb.library import lock_path
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.import_bbolt import import_database
 from kvorum.telemetry.logging import Logger

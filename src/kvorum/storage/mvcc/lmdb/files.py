@@ -24,6 +24,7 @@ import lmdb
 from kvorum.base.limits import INITIAL_MAP_BYTES, MAP_HEADROOM_BYTES
 from kvorum.base.steps import finish
 from kvorum.runtime.system.file_sync import sync_path
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.backend import (
     FINISHED_COMPACT,
     SCHEDULED_COMPACT,
@@ -34,7 +35,7 @@ from kvorum.storage.mvcc.backend import (
 from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE
 from kvorum.storage.mvcc.errors import BackendError, DamagedDatabaseError, NewerFormatError
 from kvorum.storage.mvcc.lmdb.copying import copy_tables
-from kvorum.storage.mvcc.lmdb.library import cause_of, lock_path, open_file
+from kvorum.storage.mvcc.lmdb.library import cause_of, open_file
 from kvorum.storage.mvcc.lmdb.pages import PageFile
 from kvorum.storage.mvcc.lmdb.walk import check_in_steps, check_structure, proven_damage
 from kvorum.storage.mvcc.records import RecordFile, TableRecords

@@ -6,11 +6,8 @@ also be built against the system's library. ``pages.py`` has the layout of both 
 
 import errno
 import os
-import re
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
-lazy import ctypes
 
 import lmdb
 
@@ -18,67 +15,12 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.limits import MAX_BACKEND_TABLES
 from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.platforms import require_64_bits
-from kvorum.runtime.system.regular_files import check_regular
 
 _SUPPORTED_RELEASES: Final = ((0, 9), (1, 0))
 _SMALL_MAP_BYTES: Final = 1024 * 1024
 """Enough for a reader without a writer, because LMDB maps at least the whole file."""
 _FULL_DISK_BYTES: Final = 1024 * 1024
 """A disk with less free space counts as full, because file systems do not give away their last blocks."""
-_LOCK_FILE_BYTES: Final = 16384
-"""At least the size of LMDB's lock file for 126 readers, its default: 8,192 bytes on x86-64, 8,256 on
-arm64."""
-_IDENTITY_BYTES: Final = 16
-"""A lock file ends with its own device and inode, in the padding of the last reader's slot."""
-_SEMAPHORE_NAME: Final = re.compile(rb"/MDB[rw][!-~]{9,10}(?=\0)")
-"""On macOS and some BSDs, LMDB 0.9 writes the names of its two semaphores into the lock file."""
-
-
-def lock_path(path: str) -> str:
-    """Return LMDB's name for the lock file of a database."""
-    return path + "-lock"
-
-
-def reserve_lock_file(path: str) -> None:
-    """Write zeros where the lock file of a database has no disk space yet.
-
-    LMDB maps this file. If the disk were full, its first write into the map would end the process with
-    SIGBUS.
-
-    Raises:
-        OSError: the disk is full or fails.
-    """
-    if os.path.exists(lock_path(path)):
-        check_regular(lock_path(path))
-    handle = os.open(lock_path(path), os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
-    try:
-        status = os.fstat(handle)
-        missing = _LOCK_FILE_BYTES - status.st_size
-        content = bytes(_LOCK_FILE_BYTES - _IDENTITY_BYTES) + _identity(status)
-        if missing > 0 and os.write(handle, content[-missing:]) < missing:
-            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-    finally:
-        os.close(handle)
-
-
-def _identity(status: os.stat_result) -> bytes:
-    return b"".join((number % 2**64).to_bytes(8, "big") for number in (status.st_dev, status.st_ino))
-
-
-def remove_semaphores(directory: str) -> None:
-    """Remove the named semaphores of the databases below a directory, none of which a member may have open.
-
-    On macOS, LMDB locks with semaphores and removes them when it closes the database. Those of a killed
-    process stay until a reboot, and the machine has only 10,000. The copy of a lock file is ignored, because
-    it names the semaphores of the original, whose member may be running.
-    """
-    with suppress(OSError):  # the directory may be deleted meanwhile
-        for path in filter(Path.is_file, Path(directory).rglob(lock_path("*"))):
-            with suppress(OSError), path.open("rb") as file:
-                content = file.read(_LOCK_FILE_BYTES)
-                if content.endswith(_identity(os.fstat(file.fileno()))):
-                    for name in _SEMAPHORE_NAME.findall(content):
-                        ctypes.CDLL(None).sem_unlink(name)
 
 
 def open_file(

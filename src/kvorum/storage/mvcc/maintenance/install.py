@@ -16,9 +16,9 @@ from typing import Final, final
 
 from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import sync_path
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.own_directory import check_not_replaced
 lazy from kvorum.storage.mvcc.store import Store
 

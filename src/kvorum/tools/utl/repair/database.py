@@ -9,12 +9,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple, final
 
+from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.backend import CONSISTENT_INDEX, FINISHED_COMPACT, SCHEDULED_COMPACT, Backend
 from kvorum.storage.mvcc.checksum import KEY_TABLE, META_TABLE, checksum_in, seal, unseal
 from kvorum.storage.mvcc.errors import DamagedDatabaseError
 from kvorum.storage.mvcc.file_format import DIGESTS_KEY, FORMAT_KEY, parse_digests
 from kvorum.storage.mvcc.keyvalue import key_of
-from kvorum.storage.mvcc.lmdb.library import lock_path
 from kvorum.storage.mvcc.lmdb.salvage import DamagedFile
 from kvorum.storage.mvcc.lmdb.walk import Lost
 from kvorum.storage.mvcc.maintenance.check import are_consistent
