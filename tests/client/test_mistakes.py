@@ -1,6 +1,7 @@
 """Calls that look right but are not get an error, and objects have a useful ``repr``."""
 
 import math
+import time
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
@@ -17,6 +18,7 @@ from kvorum.client import (
     Get,
     Put,
     Transaction,
+    Txn,
     exists,
     from_key,
     lease_of,
@@ -26,6 +28,7 @@ from kvorum.client import (
     value,
     version,
 )
+from tests.support.process import Member
 
 
 def assert_refused(text: str, call: Callable[[], object]) -> None:
@@ -34,19 +37,109 @@ def assert_refused(text: str, call: Callable[[], object]) -> None:
         call()
 
 
-def test_a_prefix_without_prefix_is_refused(client: Client) -> None:
-    assert_refused("names one key", lambda: client.range("forgotten/"))
-    assert_refused("names one key", lambda: client.count("forgotten/*"))
-    assert_refused("names one key", lambda: list(client.scan("forgotten/")))
-    assert_refused("names one key", lambda: list(client.pages("forgotten/")))
-    assert_refused("names one key", lambda: client.delete("forgotten/"))
-    assert_refused("names one key", lambda: Get("forgotten/"))
-    assert_refused("names one key", lambda: Delete("forgotten/"))
-    assert_refused("names one key", lambda: client.watch("forgotten/"))
-    assert_refused("names one key", lambda: client.on_change("forgotten/", print, current=True))
-    assert not client.range(b"forgotten/")
+def warnings_of(endpoint: str, call: Callable[[Client], object], caplog: pytest.LogCaptureFixture) -> int:
+    """Make a call twice with a new client, and count the warnings about a forgotten prefix."""
+    caplog.clear()
+    with Client(endpoint) as client:
+        call(client)
+        call(client)
+    return caplog.text.count("names one key")
+
+
+def calls_with(key: str) -> list[Callable[[Client], object]]:
+    return [
+        lambda client: client.range(key),
+        lambda client: client.count(key),
+        lambda client: list(client.scan(key)),
+        lambda client: client.watch(key).close(),
+        lambda client: client.on_change(key, id, current=True).cancel(),
+        lambda client: client.txn([exists("no such key")], otherwise=[Txn(then=[Get(key)])]),
+        lambda client: client.transact(lambda txn: txn.range(key)),
+        lambda client: client.delete(key),
+        lambda client: client.txn(then=[Delete(key)]),
+        lambda client: client.transact(lambda txn: txn.delete(key)),
+    ]
+
+
+@pytest.mark.long
+def test_a_forgotten_prefix_is_logged_once_if_the_store_shows_it(
+    member: Member, client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    client.put("forgotten/a", "")
+    for key, expected in (("forgotten/", 1), ("forgotten/*", 1), ("forgotten/a/", 0)):
+        assert {warnings_of(member.endpoint, call, caplog) for call in calls_with(key)} == {expected}
+    client.roles.add("forgetful")
+    assert warnings_of(member.endpoint, lambda new: new.roles.grant("forgetful", "forgotten/"), caplog) == 1
+    client.roles.remove("forgetful")
+    for call in calls_with("forgotten/"):
+        assert not warnings_of(member.endpoint, lambda new: (new.put("forgotten/", ""), call(new)), caplog)  # noqa: B023
     with pytest.raises(TypeError, match="Use `range`"):
         client.get(prefix("forgotten/"))  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("key", [b"named/", b"named/*", b"named/\xff"])
+def test_any_key_can_be_used_by_its_name(client: Client, key: bytes) -> None:
+    client.put(key, "")
+    name = client.range(key)[0].name
+    with client.watch(name) as events:
+        client.put(name, "new")
+        assert client.get(name) == client.range(name)[0] == client.transact(lambda txn: txn.get(name))
+        assert client.txn([value(name) == "new"], [Put(name, "")])
+        assert [client.delete(name).deleted for _ in range(2)] == [1, 0]
+        assert next(events).key == key
+
+
+def test_transact_deletes_a_range_around_its_later_puts(client: Client) -> None:
+    for name in "abc":
+        client.put(f"replaced/{name}", "old", ttl=600)
+    others = ["replaced/other"]
+
+    def replace(txn: Transaction) -> list[str]:
+        assert_refused("delete all keys", lambda: txn.delete(prefix("")))
+        txn.delete(EVERYTHING)
+        txn.rollback()
+        assert txn.get("replaced/b")
+        txn.put("replaced/early", "")
+        txn.delete(prefix("replaced/"))
+        txn.put("replaced/b", "new")
+        txn.put("replaced/", "new")
+        assert txn.get("replaced/a") is txn.get("replaced/early") is None
+        names = [kv.name for kv in txn.range(prefix("replaced/"))]
+        if others:
+            client.put(others.pop(), "")
+        return names
+
+    client.put("replaced0", "outside")
+    assert client.transact(replace) == ["replaced/", "replaced/b"]
+    assert [(kv.text, kv.lease) for kv in client.range(prefix("replaced/"))] == [("new", 0)] * 2
+    client.transact(lambda txn: txn.delete(prefix("replaced/")))
+    assert [kv.name for kv in client.range(prefix("replaced"))] == ["replaced0"]
+
+
+def test_none_a_passed_deadline_and_a_cached_prefix_are_accepted(member: Member) -> None:
+    with Client(member.endpoint, namespace=None, timeout=math.inf) as client:
+        assert client.create("optional/a", "", lease=None)
+        client.put("optional/a", "", lease=None)
+        client.txn(then=[Put("optional/a", "1", lease=None)])
+        with client.watch("optional/a", start_revision=None), client.cached(prefix("optional/")) as cached:
+            assert cached.wait(None)
+            assert cached.copy() == {"a": "1"}
+        with client.lock("optional", value=None, wait_seconds=-0.01):
+            assert not client.lock("optional").acquire(wait_seconds=-0.01)
+        assert_refused("EVERYTHING", lambda: client.cached(prefix("")))
+        assert_refused("not a prefix", lambda: client.cached(span("a", "z")))
+
+
+def test_a_unix_time_is_no_duration(client: Client) -> None:
+    soon = time.time() + 60
+    assert_refused("Unix time", lambda: client.put("dated", "", ttl=soon))
+    assert_refused("Unix time", lambda: client.with_timeout(int(soon)))
+    for name in ("ttl", "wait_seconds", "hold_seconds"):
+        assert_refused(f"{name}=.* Unix time", partial(client.lock, "dated", **{name: soon}))
+    year = 365 * 86_400
+    for forever in (timedelta(seconds=soon), soon // year * year, 2**31 - 1):
+        with client.lock("dated", ttl=forever, wait_seconds=forever, hold_seconds=forever):
+            pass
 
 
 def test_an_empty_setting_does_not_affect_all_keys(client: Client) -> None:

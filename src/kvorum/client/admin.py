@@ -13,6 +13,7 @@ from typing import Final, Literal, SupportsIndex, final
 from kvorum.client import limits
 from kvorum.client.errors import AuthenticationError, EtcdError, UnavailableError, error_of
 from kvorum.client.expiry import Ttl, grant
+from kvorum.client.forgotten_prefix import check_prefix
 from kvorum.client.hidden import hidden, hidden_urls
 from kvorum.client.interruptions.signals import Finalizer
 from kvorum.client.keys import Keys, key_range
@@ -346,7 +347,7 @@ class AsyncMaintenance(_Service):
 class AsyncLeases(_Service):
     """The leases of all clients, by their IDs. For a lease that this client renews, use ``lease``."""
 
-    async def grant(self, ttl: Ttl, id: int = 0) -> LeaseStatus:
+    async def grant(self, ttl: Ttl, id: int | None = 0) -> LeaseStatus:
         """Create a lease that is not renewed, so that it expires with its keys even while this program runs.
 
             lease = await etcd.leases.grant(60)
@@ -357,7 +358,7 @@ class AsyncLeases(_Service):
                 minimum, which is 2 s by default. The result has the time that applies.
             id: The ID of the lease. With 0, the members choose one.
         """
-        granted = await grant(self._session, ttl, id, self._timeout)
+        granted = await grant(self._session, ttl, id or 0, self._timeout)
         return LeaseStatus(granted.ID, granted.TTL, granted.TTL, ())
 
     async def list(self) -> Sequence[int]:
@@ -515,6 +516,7 @@ class AsyncRoles(_Service):
         request = pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
         response = pb.AuthRoleGrantPermissionResponse
         await self._session.call("Auth/RoleGrantPermission", request, response, self._timeout)
+        check_prefix(self._session, keys)
 
     async def revoke(self, role: str, keys: Keys) -> None:
         """Revoke a role's permission for exactly these keys."""

@@ -7,7 +7,6 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from numbers import Real
-from operator import index
 from typing import Any, SupportsIndex, final, overload
 
 from kvorum.client import limits
@@ -15,10 +14,11 @@ from kvorum.client.address import parse_endpoints
 from kvorum.client.admin import AsyncLeases, AsyncMaintenance, AsyncMembers, AsyncRoles, AsyncUsers
 from kvorum.client.core import CoreClient
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
+from kvorum.client.forgotten_prefix import CLOSING_SECONDS
 from kvorum.client.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.interruptions.blocks import guarded_async
-from kvorum.client.keys import EVERYTHING, KeyRange, Keys, Text, encode
-from kvorum.client.mistakes import OMITTED, check_granted
+from kvorum.client.keys import EVERYTHING, KeyRange, Keys, Text, encode, prefix
+from kvorum.client.mistakes import granted_id
 from kvorum.client.operations import Comparison
 from kvorum.client.recipes.barrier import AsyncBarrier
 from kvorum.client.recipes.cached import AsyncCached
@@ -65,7 +65,7 @@ class AsyncClient(CoreClient):
         timeout: Seconds | None = limits.CALL_SECONDS,
         max_message_bytes: int = limits.MESSAGE_BYTES,
         tracer: Tracer | None = None,
-        namespace: Text = OMITTED,
+        namespace: Text | None = None,
     ) -> None:
         """Create a client. This does not connect yet.
 
@@ -93,9 +93,9 @@ class AsyncClient(CoreClient):
         _check_message_bytes(max_message_bytes)
         if tls is not None:
             check_tls(tls, addresses)
-        if not isinstance(namespace, str | bytes):
+        if not isinstance(namespace, str | bytes | None):
             raise TypeError(f'namespace is str or bytes, such as "/app/", not {type(namespace).__name__}')
-        if not namespace and namespace is not OMITTED:
+        if not namespace and namespace is not None:
             raise ValueError(
                 'namespace is empty, so calls would reach all keys. Pass "/app/", or leave it out'
             )
@@ -111,7 +111,7 @@ class AsyncClient(CoreClient):
                 token,
                 max_message_bytes,
                 None if tracer is None else CallTracing(tracer),
-                namespace=encode(namespace),
+                namespace=encode(namespace or ""),
             )
         )
         session.may_get_password = True
@@ -138,7 +138,11 @@ class AsyncClient(CoreClient):
 
     async def close(self) -> None:
         """Close the connections. The client's leases are no longer renewed."""
-        await self._session.close()
+        try:
+            if self._session.checks:
+                await asyncio.wait(self._session.checks, timeout=CLOSING_SECONDS)
+        finally:
+            await self._session.close()
 
     async def _close_unused(self) -> None:
         """Close a blocking client to which nothing refers, as soon as it has no lease to renew."""
@@ -188,14 +192,13 @@ class AsyncClient(CoreClient):
     # -- recipes -------------------------------------------------------------------------------------------
 
     async def create(
-        self, key: Text, value: Text, *, lease: SupportsIndex = 0, ttl: Ttl | None = None
+        self, key: Text, value: Text, *, lease: SupportsIndex | None = 0, ttl: Ttl | None = None
     ) -> bool:
         """Set a key only if it does not exist, and return whether this call has created it.
 
         ``lease`` and ``ttl`` are as in ``put``. A key that exists keeps its value and its expiry.
         """
-        check_granted(lease)
-        return await create(self, key, value, index(lease), ttl)
+        return await create(self, key, value, granted_id(lease), ttl)
 
     async def on_change(
         self,
@@ -203,7 +206,7 @@ class AsyncClient(CoreClient):
         callback: Callable[[Event], object],
         *,
         on_error: Callable[[Exception], object] | None = None,
-        start_revision: int = 0,
+        start_revision: int | None = 0,
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
@@ -236,7 +239,7 @@ class AsyncClient(CoreClient):
         name: Text,
         *,
         ttl: Ttl = 10,
-        value: Text = "",
+        value: Text | None = "",
         wait_seconds: Seconds | None = None,
         hold_seconds: Seconds | None = None,
     ) -> AsyncLock:
@@ -252,7 +255,7 @@ class AsyncClient(CoreClient):
                 that another client gets it within ``ttl``. None means no limit.
         """
         check_recipe(name, 'lock("locks/report")', ttl, wait_seconds, hold_seconds)
-        return AsyncLock(self, name, ttl, encode(value), wait_seconds, hold_seconds)
+        return AsyncLock(self, name, ttl, encode("" if value is None else value), wait_seconds, hold_seconds)
 
     def semaphore(
         self,
@@ -322,18 +325,22 @@ class AsyncClient(CoreClient):
         """Return the keys that begin with ``start``, as a mapping that follows the store.
 
         Args:
-            start: What the keys begin with, such as ``config/``, or ``EVERYTHING``.
+            start: What the keys begin with, as ``"config/"`` or ``prefix("config/")``, or ``EVERYTHING``.
             decode: Converts each stored value: ``json.loads``, or ``bytes`` to keep
                 them. The default returns text.
             wait_seconds: How long ``open`` or the beginning of the block waits during an outage before it
                 raises an EtcdError. None means no limit.
         """
-        is_all = start is EVERYTHING or (start in ("", b"") and self._session.namespace is not None)
+        allows_all = start is EVERYTHING or self._session.namespace is not None
         example = 'cached("config/"), or cached(EVERYTHING) for all keys'
-        check_recipe("/" if is_all else start, example, wait_seconds=wait_seconds)
+        if isinstance(start, KeyRange):
+            if start not in (EVERYTHING, prefix(start.start)):
+                raise ValueError(f"the range is not a prefix, which the names would leave out. Use {example}")
+            start = b"" if start == EVERYTHING else start.start
+        check_recipe("/" if allows_all and start in ("", b"") else start, example, wait_seconds=wait_seconds)
         if not callable(decode):
             raise TypeError('decode is a function. Use cached("config/", json.loads)')
-        return AsyncCached(self, b"" if isinstance(start, KeyRange) else start, decode, wait_seconds)
+        return AsyncCached(self, start, decode, wait_seconds)
 
     async def transact[T](
         self,

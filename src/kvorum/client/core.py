@@ -12,10 +12,11 @@ from google.protobuf.message import Message
 from kvorum.client import limits
 from kvorum.client.errors import ConflictError
 from kvorum.client.expiry import Ttl, put_expiring
+from kvorum.client.forgotten_prefix import check_prefix, check_prefixes
 from kvorum.client.hidden import hidden_urls
-from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
+from kvorum.client.keys import KeyRange, Keys, Text, encode, encode_key, key_range
 from kvorum.client.lease import AsyncLease
-from kvorum.client.mistakes import check_bounded, check_granted, check_not_negative, check_range, check_watch
+from kvorum.client.mistakes import check_bounded, check_not_negative, check_watch, granted_id
 from kvorum.client.operations import (
     Comparison,
     Get,
@@ -72,7 +73,7 @@ class CoreClient:
         if revision:
             check_not_negative("revision", revision)
         # ``Get`` would take a seventh of the call's time.
-        request = pb.RangeRequest(key=encode(key), revision=revision, serializable=serializable)
+        request = pb.RangeRequest(key=encode_key(key), revision=revision, serializable=serializable)
         kvs = (await self._range(request)).kvs
         return key_value(kvs[0]) if kvs else None
 
@@ -99,12 +100,12 @@ class CoreClient:
             serializable: Read from one member without a quorum, so the result may be stale.
         """
         wanted = Get(keys, limit, revision, sort_by, descending, keys_only, serializable=serializable)
-        return key_values(await self._range(wanted.message()))
+        return await self._read(wanted)
 
     async def count(self, keys: Keys, *, revision: int = 0, serializable: bool = False) -> int:
         """Return the number of keys in a range."""
         wanted = Get(keys, revision=revision, count_only=True, serializable=serializable)
-        return (await self._range(wanted.message())).count
+        return (await self._read(wanted)).total
 
     async def pages(
         self, keys: Keys, *, page_size: int = limits.PAGE_KEYS, revision: int = 0, keys_only: bool = False
@@ -117,17 +118,14 @@ class CoreClient:
             revision: The revision to read. 0 means the latest one when the iteration starts.
             keys_only: Leave out the values.
         """
-        check_range(keys)
         check_not_negative("page_size", page_size)
-        start, end = key_range(keys)
         while True:
-            wanted = Get(KeyRange(start, end), page_size, revision, keys_only=keys_only)
-            found = key_values(await self._range(wanted.message()))
+            found = await self._read(Get(keys, page_size, revision, keys_only=keys_only))
             if found:
                 yield found
             if not found.more:
                 return
-            start = found[-1].key + b"\0"
+            keys = KeyRange(found[-1].key + b"\0", key_range(keys).end)
             revision = revision or found.revision
 
     async def scan(
@@ -143,7 +141,7 @@ class CoreClient:
         key: Text,
         value: Text,
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         previous: bool = False,
         ttl: Ttl | None = None,
         keep_lease: bool = False,
@@ -160,8 +158,8 @@ class CoreClient:
             keep_lease: Keep the key's present lease, and so its expiry. Raises KeyNotFoundError if the key
                 does not exist.
         """
-        check_granted(lease)
-        request = pb.PutRequest(key=encode(key), value=encode(value), lease=index(lease), prev_kv=previous)
+        attached = granted_id(lease)
+        request = pb.PutRequest(key=encode_key(key), value=encode(value), lease=attached, prev_kv=previous)
         if keep_lease:
             request.ignore_lease = True
         if ttl is not None:
@@ -178,7 +176,7 @@ class CoreClient:
         key: Text,
         value: Any,
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         ttl: Ttl | None = None,
         keep_lease: bool = False,
     ) -> PutResult:
@@ -198,6 +196,8 @@ class CoreClient:
         start, end = key_range(keys)
         request = pb.DeleteRangeRequest(key=start, range_end=end, prev_kv=previous)
         response = await self._session.call("KV/DeleteRange", request, pb.DeleteRangeResponse, self._timeout)
+        if not response.deleted:
+            check_prefix(self._session, keys)
         return delete_result(response)
 
     async def txn(
@@ -226,9 +226,11 @@ class CoreClient:
         if request is None:  # outside the handler, so that an error of the call has no misleading context
             return await _with_lower_bounds(self, txn)
         repeatable = only_reads(request)
-        return txn_result(
+        done = txn_result(
             await self._session.call("KV/Txn", request, pb.TxnResponse, self._timeout, repeatable=repeatable)
         )
+        check_prefixes(self._session, txn, done)
+        return done
 
     async def compact(self, revision: int, *, physical: bool = False) -> None:
         """Compact the history, which discards the versions before a revision.
@@ -249,7 +251,7 @@ class CoreClient:
         self,
         keys: Keys,
         *,
-        start_revision: int = 0,
+        start_revision: int | None = 0,
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
@@ -273,10 +275,11 @@ class CoreClient:
                 above ``max_message_bytes`` is read in parts.
         """
         check_watch(keys, start_revision)
+        check_prefix(self._session, keys)
         return AsyncWatch(
             self._session,
             keys,
-            start_revision,
+            start_revision or 0,
             previous=previous,
             puts=puts,
             deletes=deletes,
@@ -325,6 +328,12 @@ class CoreClient:
     def _held(self, condition: Comparison) -> Comparison:
         """Return a condition about a recipe's own key, which clients with another namespace refuse."""
         return Comparison(condition.message, namespace=self._session._settings.namespace)
+
+    async def _read(self, wanted: Get) -> KeyValues:
+        found = key_values(await self._range(wanted.message()))
+        if not found.total:
+            check_prefix(self._session, wanted.keys)
+        return found
 
     async def _range(self, request: pb.RangeRequest) -> pb.RangeResponse:
         return await self._session.call("KV/Range", request, pb.RangeResponse, self._timeout, repeatable=True)

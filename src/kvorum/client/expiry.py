@@ -2,12 +2,13 @@
 
 import asyncio
 import math
+import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from numbers import Real
 from operator import index
-from typing import SupportsIndex
+from typing import Final, SupportsIndex, final
 
 from kvorum.client import limits
 from kvorum.client.errors import (
@@ -28,22 +29,38 @@ type Ttl = float | timedelta
 type Seconds = float | timedelta
 """Any other duration, in seconds or as a ``timedelta``."""
 
+_DAY_SECONDS: Final = 86_400
+_FOREVER_SECONDS: Final = (365 * _DAY_SECONDS, 365.25 * _DAY_SECONDS, 10**8, 2**31 - 1, 2**31)
+"""Programs write multiples of these for "forever", and they must still work when Unix time reaches them."""
+
+
+@final
+class _Duration(int):
+    """The seconds of a timedelta that resemble a Unix time. Their type lets them pass later checks."""
+
+
+def _resembles_unix_time(seconds: float) -> bool:
+    return abs(seconds - time.time()) < 400 * _DAY_SECONDS and all(seconds % one for one in _FOREVER_SECONDS)
+
 
 def seconds_of(duration: Seconds | None, name: str = "wait_seconds") -> float | None:
     """Return a duration in seconds, or None for None. The errors have the name of the argument.
 
     Raises:
         TypeError: It is neither a number nor a timedelta.
-        ValueError: It is NaN.
+        ValueError: It is NaN, or a Unix time near the present.
     """
     if duration is None:
         return None
     if isinstance(duration, timedelta):
-        return duration.total_seconds()
+        seconds = duration.total_seconds()
+        return _Duration(math.ceil(seconds)) if _resembles_unix_time(seconds) else seconds
     if not isinstance(duration, int | float | Real):
         raise TypeError(f"{name} is a number of seconds, a timedelta or None, not {type(duration).__name__}")
     if math.isnan(duration):
         raise ValueError(f"{name} is a number of seconds, a timedelta or None, not NaN")
+    if _resembles_unix_time(duration) and not isinstance(duration, _Duration):
+        raise ValueError(f"{name}={duration} is a Unix time, not a duration. Pass seconds, or a timedelta")
     return duration
 
 
@@ -54,12 +71,12 @@ def ttl_seconds(ttl: Ttl) -> int:
         TypeError: It is neither a number nor a timedelta.
         ValueError: It is not positive and finite. The members would silently use their minimum for 0.
     """
-    seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
-    if isinstance(seconds, bool) or not isinstance(seconds, int | float | Real):
+    if isinstance(ttl, bool) or not isinstance(ttl, int | float | Real | timedelta):
         raise TypeError(f"ttl is a number of seconds or a timedelta, not {type(ttl).__name__}")
+    seconds = seconds_of(ttl, "ttl") or 0
     if not 0 < seconds < math.inf:
         raise ValueError(f"ttl must be a positive, finite number of seconds, not {ttl!r}")
-    return math.ceil(seconds)
+    return seconds if isinstance(seconds, _Duration) else math.ceil(seconds)
 
 
 async def grant(

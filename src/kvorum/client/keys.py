@@ -45,15 +45,20 @@ def encode(text: Text) -> bytes:
     return text
 
 
+def encode_key(key: Text) -> bytes:
+    """Return the bytes of a key, also for the ``name`` of one that is not UTF-8."""
+    return key.encode("utf-8", "surrogateescape") if isinstance(key, str) else encode(key)
+
+
 def prefix(text: Text) -> KeyRange:
     """Return the range of all keys that begin with ``text``. Deletions and grants refuse an empty one."""
-    start = encode(text)
+    start = encode_key(text)
     return KeyRange(start or _FIRST_KEY, prefix_end(start) or _NO_END)
 
 
 def span(start: Text, end: Text) -> KeyRange:
     """Return the range of all keys from ``start`` on that are smaller than ``end``, which is not empty."""
-    first, after = encode(start), encode(end)
+    first, after = encode_key(start), encode_key(end)
     if not after:
         raise ValueError("the end of the span is empty. Use from_key(start) for a range without an end")
     if after == _NO_END:
@@ -63,7 +68,8 @@ def span(start: Text, end: Text) -> KeyRange:
 
 def from_key(start: Text) -> KeyRange:
     """Return the range of ``start`` and all larger keys."""
-    return KeyRange(encode(start) or _FIRST_KEY, _NO_END)
+    first = encode_key(start)
+    return EVERYTHING if first == _FIRST_KEY else KeyRange(first or _FIRST_KEY, _NO_END)
 
 
 EVERYTHING: Final = KeyRange(_FIRST_KEY, _NO_END)
@@ -74,7 +80,7 @@ _NOTHING: Final = KeyRange(b"\1", b"\1")
 
 def key_range(keys: Keys) -> KeyRange:
     """Return a key as a range, and a range as it is."""
-    return keys if isinstance(keys, KeyRange) else KeyRange(encode(keys), b"")
+    return keys if isinstance(keys, KeyRange) else KeyRange(encode_key(keys), b"")
 
 
 def intended(keys: Keys) -> Keys:

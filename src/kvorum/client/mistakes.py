@@ -3,6 +3,7 @@
 Most come from a setting that is missing. Each message shows how to ask for the same thing on purpose.
 """
 
+from operator import index
 from typing import Final, SupportsIndex, final
 
 from kvorum.client.keys import EVERYTHING, KeyRange, Keys, WithoutStart
@@ -24,17 +25,10 @@ OMITTED: Final[str] = _Empty()
 """The default of an argument that a program may leave out, but must not pass empty."""
 NOT_GRANTED: Final[int] = _Zero()
 """The ID of a lease that is not granted yet."""
-UNSPECIFIED: Final[int] = _Zero()
-"""The default of a ``lease`` argument, where it matters whether the program has chosen 0."""
 
 
 def check_range(keys: Keys) -> None:
-    """Raise an error if a call for ranges has got one key that looks like a prefix or a pattern."""
-    if isinstance(keys, str) and keys.endswith(("/", "*")):
-        raise ValueError(
-            f"a str that ends with {keys[-1]!r} names one key, not the keys that begin with it. Use"
-            f" prefix({keys.rstrip('*')!r}) for those, or {keys.encode()!r} for this one key"
-        )
+    """Refuse a range that lacks a bound."""
     if isinstance(keys, KeyRange) and None in keys:
         raise TypeError("the bounds of a KeyRange are bytes, not None. Use from_key(start) for no end")
 
@@ -56,17 +50,16 @@ def check_not_negative(name: str, number: int) -> None:
         )
 
 
-def check_watch(keys: Keys, start_revision: int) -> None:
+def check_watch(keys: Keys, start_revision: int | None) -> None:
     """Refuse a watch that would silently miss the changes that the program waits for."""
     check_range(keys)
     if not keys:
         raise ValueError("the key is empty, so it never changes. Pass EVERYTHING to watch all keys")
-    if not isinstance(start_revision, SupportsIndex):
-        raise TypeError("start_revision is a revision, or 0 to watch from now on")
-    check_not_negative("start_revision", start_revision)
+    check_not_negative("start_revision", 0 if start_revision is None else index(start_revision))
 
 
-def check_granted(lease: object) -> None:
-    """Refuse the ID of a lease that is not granted, with which a key would never expire."""
+def granted_id(lease: SupportsIndex | None) -> int:
+    """Return a lease's ID, or 0. Refuse one that is not granted, with which a key would never expire."""
     if lease is NOT_GRANTED:
         raise ValueError("the lease is not granted yet: use `with etcd.lease(ttl) as lease`, or `grant`")
+    return 0 if lease is None else index(lease)

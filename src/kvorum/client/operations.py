@@ -15,8 +15,8 @@ from inspect import GEN_CLOSED, getgeneratorstate, isgenerator
 from operator import index
 from typing import Final, Literal, SupportsIndex, final
 
-from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
-from kvorum.client.mistakes import check_bounded, check_granted, check_not_negative, check_range
+from kvorum.client.keys import KeyRange, Keys, Text, encode, encode_key, key_range
+from kvorum.client.mistakes import check_bounded, check_not_negative, check_range, granted_id
 from kvorum.proto import rpc_pb2 as pb
 
 type SortBy = Literal["key", "version", "create_revision", "mod_revision", "value"]
@@ -90,7 +90,7 @@ class Put(Operation):
 
     key: Text
     value: Text | None
-    lease: SupportsIndex = 0
+    lease: SupportsIndex | None = 0
     """The lease to attach the key to, or its ID. 0 means no lease."""
     previous: bool = False
     """Return the key-value that is replaced."""
@@ -104,15 +104,16 @@ class Put(Operation):
             raise TypeError("the value is None. To keep the key's value, use Put(key, None, keep_value=True)")
         if self.value is not None and self.keep_value:
             raise ValueError("with keep_value, the value must be None")
-        check_granted(self.lease)
+        if isinstance(self.lease, int):  # a lease object may still be granted before the transaction
+            granted_id(self.lease)
 
     def message(self) -> pb.PutRequest:
         """Return the request."""
         return self._fill(pb.PutRequest())
 
     def _fill(self, request: pb.PutRequest) -> pb.PutRequest:
-        request.key = encode(self.key)
-        if lease := index(self.lease):
+        request.key = encode_key(self.key)
+        if lease := granted_id(self.lease):
             request.lease = lease
         if self.previous:
             request.prev_kv = self.previous
@@ -191,7 +192,7 @@ def _fill_keys(request: pb.RangeRequest | pb.DeleteRangeRequest | pb.Compare, ke
     if isinstance(keys, KeyRange):
         request.key, request.range_end = keys.start, keys.end or b""
     else:
-        request.key = encode(keys)
+        request.key = encode_key(keys)
 
 
 def _fill_operation(request: pb.RequestOp, item: Operation, namespace: bytes | None) -> None:

@@ -36,8 +36,8 @@ class KeyValue(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The key as UTF-8."""
-        return self.key.decode()
+        """The key as UTF-8. Other bytes become surrogates, as in file names, so calls accept any name."""
+        return self.key.decode("utf-8", "surrogateescape")
 
     def json(self) -> Any:
         """Return the value, parsed as JSON."""

@@ -6,7 +6,7 @@ from weakref import WeakKeyDictionary
 
 from kvorum.client import AsyncClient, Client, Tls
 from kvorum.client.hidden import hidden, hidden_user
-from kvorum.client.mistakes import OMITTED
+from kvorum.client.keys import Text
 from kvorum.client.threads.portal import Portal
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS, require_64_bits
 lazy from kvorum.embed.links.link import Link
@@ -47,7 +47,7 @@ class Served:
         return self._known_endpoints()[0]
 
     def client(
-        self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: str | bytes = OMITTED
+        self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: Text | None = None
     ) -> Client:
         """Return a new client. Each has a thread of its own, until it is closed or dropped."""
         user, password = hidden_user(user), hidden(password)
@@ -56,7 +56,7 @@ class Served:
         return client
 
     def async_client(
-        self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: str | bytes = OMITTED
+        self, *, user: str = "", password: str = "", tls: Tls | None = None, namespace: Text | None = None
     ) -> AsyncClient:
         """Return a new client for asyncio. The caller must close it, preferably with ``async with``."""
         user, password = hidden_user(user), hidden(password)

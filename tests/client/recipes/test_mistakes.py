@@ -162,8 +162,7 @@ def test_missing_settings_raise_before_anything_is_sent() -> None:
             calls += [partial(recipe, name) for name in (None, "", b"")]
         for recipe in timed:
             calls += [partial(recipe, "a", ttl=ttl) for ttl in (None, 0, -1)]
-            calls.append(partial(recipe, "a", wait_seconds=-1))
-        calls += [partial(client.cached, "a", None), partial(client.barrier("a").wait, wait_seconds=-1)]
+        calls.append(partial(client.cached, "a", None))
         for call in calls:
             with pytest.raises((TypeError, ValueError), match=r"Use |Leave it out"):
                 call()

@@ -102,7 +102,7 @@ class Maintenance(Blocking[AsyncMaintenance]):
 class Leases(Blocking[AsyncLeases]):
     """The leases of all clients, by their IDs. For a lease that this client renews, use ``lease``."""
 
-    def grant(self, ttl: Ttl, id: int = 0) -> LeaseStatus:
+    def grant(self, ttl: Ttl, id: int | None = 0) -> LeaseStatus:
         """Create a lease that is not renewed, so that it expires with its keys even while this program runs.
 
             lease = etcd.leases.grant(60)

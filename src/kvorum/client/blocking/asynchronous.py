@@ -23,9 +23,6 @@ from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.hidden import hidden, hidden_urls, hidden_user
 from kvorum.client.interruptions.blocks import guarded_by
 from kvorum.client.keys import Keys, Text
-from kvorum.client.mistakes import (
-    OMITTED,
-)
 from kvorum.client.operations import (
     Comparison,
     Operation,
@@ -75,7 +72,7 @@ class Client(Blocking[AsyncClient]):
         timeout: Seconds | None = limits.CALL_SECONDS,
         max_message_bytes: int = limits.MESSAGE_BYTES,
         tracer: Tracer | None = None,
-        namespace: Text = OMITTED,
+        namespace: Text | None = None,
     ) -> None:
         """Create a client. This does not connect yet.
 
@@ -238,7 +235,7 @@ class Client(Blocking[AsyncClient]):
         key: Text,
         value: Text,
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         previous: bool = False,
         ttl: Ttl | None = None,
         keep_lease: bool = False,
@@ -259,7 +256,9 @@ class Client(Blocking[AsyncClient]):
             self._inner.put(key, value, lease=lease, previous=previous, ttl=ttl, keep_lease=keep_lease)
         )
 
-    def create(self, key: Text, value: Text, *, lease: SupportsIndex = 0, ttl: Ttl | None = None) -> bool:
+    def create(
+        self, key: Text, value: Text, *, lease: SupportsIndex | None = 0, ttl: Ttl | None = None
+    ) -> bool:
         """Set a key only if it does not exist, and return whether this call has created it.
 
         ``lease`` and ``ttl`` are as in ``put``. A key that exists keeps its value and its expiry.
@@ -275,7 +274,7 @@ class Client(Blocking[AsyncClient]):
         key: Text,
         value: Any,
         *,
-        lease: SupportsIndex = 0,
+        lease: SupportsIndex | None = 0,
         ttl: Ttl | None = None,
         keep_lease: bool = False,
     ) -> PutResult:
@@ -324,7 +323,7 @@ class Client(Blocking[AsyncClient]):
         self,
         keys: Keys,
         *,
-        start_revision: int = 0,
+        start_revision: int | None = 0,
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
@@ -369,7 +368,7 @@ class Client(Blocking[AsyncClient]):
         callback: Callable[[Event], object],
         *,
         on_error: Callable[[Exception], object] | None = None,
-        start_revision: int = 0,
+        start_revision: int | None = 0,
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
@@ -418,7 +417,7 @@ class Client(Blocking[AsyncClient]):
         name: Text,
         *,
         ttl: Ttl = 10,
-        value: Text = "",
+        value: Text | None = "",
         wait_seconds: Seconds | None = None,
         hold_seconds: Seconds | None = None,
     ) -> Lock:
@@ -507,7 +506,7 @@ class Client(Blocking[AsyncClient]):
         """Return the keys that begin with ``start``, as a mapping that follows the store.
 
         Args:
-            start: What the keys begin with, such as ``config/``, or ``EVERYTHING``.
+            start: What the keys begin with, as ``"config/"`` or ``prefix("config/")``, or ``EVERYTHING``.
             decode: Converts each stored value: ``json.loads``, or ``bytes`` to keep
                 them. The default returns text.
             wait_seconds: How long ``open`` or the beginning of the block waits during an outage before it

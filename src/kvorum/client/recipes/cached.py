@@ -126,7 +126,7 @@ class AsyncCached[T](Mapping[str, T]):
         """Return an iterator that returns at once, and then after each change of the mapping."""
         return AsyncChanges(self._mirror, self)
 
-    async def wait(self, revision: int = 0, *, wait_seconds: Seconds | None = None) -> bool:
+    async def wait(self, revision: int | None = 0, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the mapping shows a revision or a later one.
 
         Args:
@@ -144,7 +144,7 @@ class AsyncCached[T](Mapping[str, T]):
         Raises:
             EtcdError: An outage or a refusal lasts until the end of ``wait_seconds``.
         """
-        if revision is None or revision < 0:  # type: ignore[redundant-expr]  # a setting may be missing
+        if revision is not None and revision < 0:
             raise ValueError(f"{revision!r} is no revision. Use wait(written.revision), or wait()")
         mirror = self._mirror
         wait = Wait(self._client, mirror.subject, wait_seconds, has_worked=mirror.changes > 0)

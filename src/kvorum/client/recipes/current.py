@@ -71,7 +71,7 @@ def watch_for_callback(
     client: CoreClient,
     keys: Keys,
     current: bool,
-    start_revision: int,
+    start_revision: int | None,
     previous: bool,
     puts: bool,
     deletes: bool,

@@ -7,7 +7,7 @@ from typing import Final, final
 from kvorum.client import limits
 from kvorum.client.core import CoreClient
 from kvorum.client.errors import WaitTimeoutError, cleanup_errors
-from kvorum.client.expiry import Seconds, Ttl, seconds_of
+from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode
 from kvorum.client.operations import Comparison
@@ -66,7 +66,7 @@ class AsyncLock:
         self._name: Final = name
         self._ttl: Final = ttl
         self._value: Final = encode(value)
-        self._wait_seconds: Final = seconds_of(wait_seconds)
+        self._wait_seconds: Final = checked_wait(wait_seconds)
         self._hold_seconds: Final = checked_hold(hold_seconds)
         self._sharing = asyncio.Lock()
         """Makes the users of this object wait for each other, so that ``_place`` belongs to one of them."""

@@ -13,7 +13,7 @@ from kvorum.client.core import CoreClient
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError
 from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.signals import acquire
-from kvorum.client.keys import KeyRange, Text, encode, prefix
+from kvorum.client.keys import KeyRange, Text, encode_key, prefix
 from kvorum.client.recipes.current import read_all
 from kvorum.client.recipes.waiting import is_outage, shown
 from kvorum.client.results import Event, KeyValue
@@ -76,7 +76,7 @@ class Mirror[T]:
 
     def __init__(self, client: CoreClient, start: Text, decode: Callable[[bytes], T]) -> None:
         self._client: Final = client
-        self._prefix: Final = encode(start)
+        self._prefix: Final = encode_key(start)
         self._range: Final[KeyRange] = prefix(start)
         self._decode: Final = decode
         self._entries: dict[str, Entry[T]] = {}

@@ -4,7 +4,7 @@ After a restore, the store can use a revision again for other contents. So revis
 """
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, final
 
 from kvorum.client.core import CoreClient
@@ -68,13 +68,18 @@ class Reads:
             yield value(kv.key) == kv.value
         for keys, found in self._ranges.items():
             if keys.end and found:
-                start = keys.start
-                for kv in found:
-                    if start < kv.key:
-                        yield missing(KeyRange(start, kv.key))
-                    start = kv.key + b"\0"
-                if includes(keys, start):
-                    yield missing(KeyRange(start, keys.end))
+                yield from map(missing, without(keys, (kv.key for kv in found)))
+
+
+def without(keys: KeyRange, excluded: Iterable[bytes]) -> Iterator[KeyRange]:
+    """Yield the parts of a range that remain without some keys."""
+    start = keys.start
+    for key in sorted(key for key in excluded if includes(keys, key)):
+        if start < key:
+            yield KeyRange(start, key)
+        start = key + b"\0"
+    if includes(keys, start):
+        yield KeyRange(start, keys.end)
 
 
 def includes(keys: KeyRange, key: bytes) -> bool:

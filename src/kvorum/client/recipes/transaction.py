@@ -5,7 +5,6 @@ import json
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import count
-from operator import index
 from typing import Any, Final, Self, SupportsIndex, final
 
 from kvorum.client import limits
@@ -20,11 +19,12 @@ from kvorum.client.errors import (
     UnavailableError,
 )
 from kvorum.client.expiry import Ttl, is_oversized, ttl_seconds, write_expiring
+from kvorum.client.forgotten_prefix import check_prefix
 from kvorum.client.interruptions.signals import is_from_handler
-from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
-from kvorum.client.mistakes import UNSPECIFIED, check_range
+from kvorum.client.keys import KeyRange, Keys, Text, encode, encode_key, intended, key_range
+from kvorum.client.mistakes import check_range, granted_id
 from kvorum.client.operations import Comparison, Delete, Put, Txn
-from kvorum.client.recipes.reads import Reads, includes
+from kvorum.client.recipes.reads import Reads, includes, without
 from kvorum.client.results import KeyValue
 from kvorum.errors import ABORTED, ERR_TOO_MANY_OPS, FAILED_PRECONDITION
 
@@ -38,7 +38,8 @@ class AsyncTransaction:
     So the result is the same as if the transactions had run one after the other.
 
     A transaction that writes may read 128 keys and write 128, unless ``--max-txn-ops`` is higher. A range
-    counts as its keys and one more. Each condition in ``when`` lowers both limits by one.
+    counts as its keys and one more. Each condition in ``when`` lowers both limits by one. A deleted range
+    counts as one write, and one more for each key that is then put into it.
     """
 
     def __init__(self, client: CoreClient, attempts: int, when: Sequence[Comparison] = ()) -> None:
@@ -49,13 +50,15 @@ class AsyncTransaction:
         """The number of the running attempt. 0 before and after the function."""
         self._reads: Final = Reads(client)
         self._writes: Final[dict[bytes, Put | Delete]] = {}
+        self._deleted: Final[list[KeyRange]] = []
+        """The deleted ranges. ``_writes`` has only those of their keys that were written afterwards."""
         self._outdated: EtcdError | None = None
         """The error of a read, which the function of ``transact`` may have caught."""
 
     def __repr__(self) -> str:
         if not self._attempt:
             return f"<AsyncTransaction not running, revision={self.revision}>"
-        counts = f"reads={len(self._reads)}, writes={len(self._writes)}"
+        counts = f"reads={len(self._reads)}, writes={len(self._writes) + len(self._deleted)}"
         return f"<AsyncTransaction attempt={self._attempt}, revision={self.revision}, {counts}>"
 
     @property
@@ -73,10 +76,9 @@ class AsyncTransaction:
             EtcdError: No member responds, or the user may not read the key.
         """
         self._check_running()
-        name = encode(key)
-        written = self._writes.get(name)
-        if written is not None:
-            return _written(written)
+        name = encode_key(key)
+        if self._is_written(name):
+            return self._written(name)
         found = await self._read(key_range(name))
         return found[0] if found else None
 
@@ -90,11 +92,15 @@ class AsyncTransaction:
         self._check_running()
         wanted = key_range(keys)
         found: dict[bytes, KeyValue | None] = {kv.key: kv for kv in await self._read(wanted)}
-        found.update((key, _written(write)) for key, write in self._writes.items() if includes(wanted, key))
+        if not found:
+            check_prefix(self._client._session, keys)
+        for key in (*found, *self._writes):
+            if includes(wanted, key) and self._is_written(key):
+                found[key] = self._written(key)
         return [kv for _, kv in sorted(found.items()) if kv is not None]
 
     def put(
-        self, key: Text, value: Text, *, lease: SupportsIndex = UNSPECIFIED, ttl: Ttl | None = None
+        self, key: Text, value: Text, *, lease: SupportsIndex | None = None, ttl: Ttl | None = None
     ) -> None:
         """Set a key at the end of the transaction.
 
@@ -107,11 +113,12 @@ class AsyncTransaction:
                 The transaction's keys with the same ``ttl`` share a lease.
         """
         self._check_running()
-        name = encode(key)
+        name = encode_key(key)
         if ttl is not None:
             lease = _NewLease.instead_of(lease, ttl)
         read = self._reads.found.get(name)
-        if lease is UNSPECIFIED and read is not None and read.lease:
+        is_deleted = self._is_written(name) and self._written(name) is None
+        if lease is None and read is not None and read.lease and not is_deleted:
             raise ValueError(
                 "this put would take the key from its lease, so that it never expires. Pass"
                 " lease=found.lease to keep the lease, or lease=0 to make the key permanent"
@@ -124,23 +131,39 @@ class AsyncTransaction:
         return default if found is None else found.json()
 
     def put_json(
-        self, key: Text, value: Any, *, lease: SupportsIndex = UNSPECIFIED, ttl: Ttl | None = None
+        self, key: Text, value: Any, *, lease: SupportsIndex | None = None, ttl: Ttl | None = None
     ) -> None:
         """Put a value as JSON, like ``put``. Raises TypeError or ValueError if JSON cannot express it."""
         self.put(key, json.dumps(value, allow_nan=False), lease=lease, ttl=ttl)
 
-    def delete(self, key: Text) -> None:
-        """Delete a key at the end of the transaction."""
+    def delete(self, key: Keys) -> None:
+        """Delete a key or a range at the end of the transaction. Later puts into the range take effect."""
         self._check_running()
-        name = encode(key)
-        self._writes[name] = Delete(name)
+        deletion, wanted = Delete(key), key_range(key)
+        if not wanted.end:
+            self._writes[wanted.start] = deletion
+            return
+        self._deleted.append(wanted)
+        for name in [name for name in self._writes if includes(wanted, name)]:
+            del self._writes[name]
 
     def rollback(self) -> None:
         """Discard the puts and deletions that the function has made so far."""
         self._check_running()
         self._writes.clear()
+        self._deleted.clear()
 
     # -- within --------------------------------------------------------------------------------------------
+
+    def _is_written(self, key: bytes) -> bool:
+        return key in self._writes or any(includes(keys, key) for keys in self._deleted)
+
+    def _written(self, key: bytes) -> KeyValue | None:
+        """Return a key as the transaction has written it."""
+        if not isinstance(write := self._writes.get(key), Put):
+            return None
+        lease = write.lease if isinstance(write.lease, _NewLease) else granted_id(write.lease)
+        return KeyValue(key, encode(write.value or b""), 0, 0, 0, lease)
 
     async def _read(self, keys: KeyRange) -> list[KeyValue]:
         try:
@@ -151,7 +174,7 @@ class AsyncTransaction:
 
     async def _commit(self) -> bool:
         """Execute the writes if nothing has changed that was read. Return whether that was so."""
-        if not self._writes:  # all reads were as of one revision
+        if not (self._writes or self._deleted):  # all reads were as of one revision
             if self._when and not await self._client.txn(self._when):
                 raise self._condition_failed()
             return True
@@ -167,6 +190,9 @@ class AsyncTransaction:
             else write
             for write in self._writes.values()
         ]
+        # The members refuse a transaction that puts a key and deletes a range with it.
+        puts = [key for key, write in self._writes.items() if isinstance(write, Put)]
+        writes += (Delete(intended(part)) for keys in self._deleted for part in without(keys, puts))
         reads = self._reads
         if sum(len(kv.value) for kv in reads.found.values()) <= limits.COMPARED_BYTES:
             try:
@@ -247,8 +273,8 @@ class _NewLease(int):
     seconds: int
 
     @classmethod
-    def instead_of(cls, lease: SupportsIndex, ttl: Ttl) -> Self:
-        if index(lease):
+    def instead_of(cls, lease: SupportsIndex | None, ttl: Ttl) -> Self:
+        if granted_id(lease):
             raise ValueError("ttl gives the key a new lease, so it cannot be combined with lease")
         new = cls()
         new.seconds = ttl_seconds(ttl)
@@ -324,11 +350,3 @@ def _complete[T](result: T) -> T:
             "the function of transact has returned a generator, so nothing was written. Return a list instead"
         )
     return result
-
-
-def _written(write: Put | Delete) -> KeyValue | None:
-    """Return a key as the transaction has written it."""
-    if isinstance(write, Delete):
-        return None
-    lease = write.lease if isinstance(write.lease, _NewLease) else index(write.lease)
-    return KeyValue(encode(write.key), encode(write.value or b""), 0, 0, 0, lease)

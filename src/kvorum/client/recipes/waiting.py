@@ -52,11 +52,9 @@ def now() -> float:
 
 
 def checked_wait(wait_seconds: Seconds | None) -> float | None:
-    """Return the limit of a wait in seconds. Raises TypeError or ValueError."""
+    """Return the limit of a wait in seconds. A negative one, as after a deadline, only tries."""
     seconds = seconds_of(wait_seconds)
-    if seconds is not None and seconds < 0:
-        raise ValueError("wait_seconds is negative. Use wait_seconds=0 to only try, or None for no limit")
-    return seconds
+    return None if seconds is None else max(seconds, 0)
 
 
 def end_of(wait_seconds: Seconds | None) -> float:

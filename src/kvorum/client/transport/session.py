@@ -117,6 +117,9 @@ class ClientSession:
         """The portal of a blocking client."""
         self.at_first_call: list[Callable[[], None]] = []
         """What a child process runs in its event loop, to continue the work that it has inherited."""
+        self.checks: Final[dict[asyncio.Task[None], None]] = {}
+        """The running tasks of ``forgotten_prefix.py``."""
+        self.checks_prefixes = True
         forks.register(self)
 
     def _after_fork(self) -> None:
@@ -127,6 +130,7 @@ class ClientSession:
             self._channel = self._renewal_channel = self._loop = None
             self._login_locks = defaultdict(asyncio.Lock)
             self.renewals = Renewals(self)
+            self.checks.clear()
 
     @property
     def endpoints(self) -> str:

@@ -110,7 +110,7 @@ class Cached[T](Blocking[AsyncCached[T]], Mapping[str, T]):
         """Return an iterator that returns at once, and then after each change of the mapping."""
         return Changes.wrap(self._portal, self._inner.changes())
 
-    def wait(self, revision: int = 0, *, wait_seconds: Seconds | None = None) -> bool:
+    def wait(self, revision: int | None = 0, *, wait_seconds: Seconds | None = None) -> bool:
         """Wait until the mapping shows a revision or a later one.
 
         Args:

@@ -4,7 +4,6 @@ from typing import Any, SupportsIndex, final
 
 from kvorum.client.expiry import Ttl
 from kvorum.client.keys import Keys, Text
-from kvorum.client.mistakes import UNSPECIFIED
 from kvorum.client.recipes.transaction import AsyncTransaction
 from kvorum.client.results import KeyValue
 from kvorum.client.threads.portal import Blocking
@@ -19,7 +18,8 @@ class Transaction(Blocking[AsyncTransaction]):
     So the result is the same as if the transactions had run one after the other.
 
     A transaction that writes may read 128 keys and write 128, unless ``--max-txn-ops`` is higher. A range
-    counts as its keys and one more. Each condition in ``when`` lowers both limits by one.
+    counts as its keys and one more. Each condition in ``when`` lowers both limits by one. A deleted range
+    counts as one write, and one more for each key that is then put into it.
     """
 
     def __repr__(self) -> str:
@@ -50,7 +50,7 @@ class Transaction(Blocking[AsyncTransaction]):
         return self._portal.run(self._inner.range(keys))
 
     def put(
-        self, key: Text, value: Text, *, lease: SupportsIndex = UNSPECIFIED, ttl: Ttl | None = None
+        self, key: Text, value: Text, *, lease: SupportsIndex | None = None, ttl: Ttl | None = None
     ) -> None:
         """Set a key at the end of the transaction.
 
@@ -69,13 +69,13 @@ class Transaction(Blocking[AsyncTransaction]):
         return self._portal.run(self._inner.get_json(key, default))
 
     def put_json(
-        self, key: Text, value: Any, *, lease: SupportsIndex = UNSPECIFIED, ttl: Ttl | None = None
+        self, key: Text, value: Any, *, lease: SupportsIndex | None = None, ttl: Ttl | None = None
     ) -> None:
         """Put a value as JSON, like ``put``. Raises TypeError or ValueError if JSON cannot express it."""
         self._inner.put_json(key, value, lease=lease, ttl=ttl)
 
-    def delete(self, key: Text) -> None:
-        """Delete a key at the end of the transaction."""
+    def delete(self, key: Keys) -> None:
+        """Delete a key or a range at the end of the transaction. Later puts into the range take effect."""
         self._inner.delete(key)
 
     def rollback(self) -> None:
