@@ -12,6 +12,7 @@ from typing import Any, SupportsIndex, final, overload
 from kvorum.client import limits
 from kvorum.client.address import parse_endpoints
 from kvorum.client.admin import AsyncLeases, AsyncMaintenance, AsyncMembers, AsyncRoles, AsyncUsers
+from kvorum.client.awaiting import must_await
 from kvorum.client.core import CoreClient
 from kvorum.client.expiry import Seconds, Ttl, seconds_of
 from kvorum.client.forgotten_prefix import CLOSING_SECONDS
@@ -191,6 +192,7 @@ class AsyncClient(CoreClient):
 
     # -- recipes -------------------------------------------------------------------------------------------
 
+    @must_await
     async def create(
         self, key: Text, value: Text, *, lease: SupportsIndex | None = 0, ttl: Ttl | None = None
     ) -> bool:
@@ -342,6 +344,7 @@ class AsyncClient(CoreClient):
             raise TypeError('decode is a function. Use cached("config/", json.loads)')
         return AsyncCached(self, start, decode, wait_seconds)
 
+    @must_await
     async def transact[T](
         self,
         function: Callable[[AsyncTransaction], Awaitable[T]],

@@ -10,6 +10,7 @@ from typing import Any, SupportsIndex
 from google.protobuf.message import Message
 
 from kvorum.client import limits
+from kvorum.client.awaiting import must_await
 from kvorum.client.errors import ConflictError
 from kvorum.client.expiry import Ttl, put_expiring
 from kvorum.client.forgotten_prefix import check_prefix, check_prefixes
@@ -136,6 +137,7 @@ class CoreClient:
             for kv in page:
                 yield kv
 
+    @must_await
     async def put(
         self,
         key: Text,
@@ -171,6 +173,7 @@ class CoreClient:
         found = await self.get(key)
         return default if found is None else found.json()
 
+    @must_await
     async def put_json(
         self,
         key: Text,
@@ -185,6 +188,7 @@ class CoreClient:
             key, json.dumps(value, allow_nan=False), lease=lease, ttl=ttl, keep_lease=keep_lease
         )
 
+    @must_await
     async def delete(self, keys: Keys, *, previous: bool = False) -> DeleteResult:
         """Delete a key or a range. The result is true if there was something to delete.
 
@@ -200,6 +204,7 @@ class CoreClient:
             check_prefix(self._session, keys)
         return delete_result(response)
 
+    @must_await
     async def txn(
         self,
         when: Sequence[Comparison] = (),

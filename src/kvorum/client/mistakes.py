@@ -14,15 +14,6 @@ class _Zero(int):
     """A zero whose identity differs from the 0 with which a program asks for no lease."""
 
 
-@final
-class _Empty(str):
-    """An empty text whose identity differs from the one that an unset variable gives."""
-
-    __slots__ = ()
-
-
-OMITTED: Final[str] = _Empty()
-"""The default of an argument that a program may leave out, but must not pass empty."""
 NOT_GRANTED: Final[int] = _Zero()
 """The ID of a lease that is not granted yet."""
 

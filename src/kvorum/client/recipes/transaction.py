@@ -4,6 +4,7 @@ import inspect
 import json
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from contextvars import ContextVar
 from itertools import count
 from typing import Any, Final, Self, SupportsIndex, final
 
@@ -27,6 +28,8 @@ from kvorum.client.operations import Comparison, Delete, Put, Txn
 from kvorum.client.recipes.reads import Reads, includes, without
 from kvorum.client.results import KeyValue
 from kvorum.errors import ABORTED, ERR_TOO_MANY_OPS, FAILED_PRECONDITION
+
+_CALLING: Final[ContextVar[AsyncTransaction | None]] = ContextVar("transaction", default=None)
 
 
 @final
@@ -54,6 +57,8 @@ class AsyncTransaction:
         """The deleted ranges. ``_writes`` has only those of their keys that were written afterwards."""
         self._outdated: EtcdError | None = None
         """The error of a read, which the function of ``transact`` may have caught."""
+        self._calls: Final[list[Coroutine[Any, Any, object]]] = []
+        """The calls that add writes, such as a queue's ``put``. They must end before the commit."""
 
     def __repr__(self) -> str:
         if not self._attempt:
@@ -234,7 +239,11 @@ class AsyncTransaction:
             raise ValueError(f"attempts must be at least 1, not {self._attempts}")
         self._attempt = attempt
         try:
-            yield
+            with _CALLING.set(self):
+                yield
+            if any(inspect.getcoroutinestate(call) != inspect.CORO_CLOSED for call in self._calls):
+                self._calls.clear()
+                raise RuntimeError("`await` is missing before a put with txn=txn, so nothing was written")
         except Exception as error:
             if self._outdated is None or is_from_handler(error):
                 raise
@@ -260,6 +269,11 @@ class AsyncTransaction:
         error.add_note(f"The conditions are {list(self._when)!r:.500}.")
         error.add_note("A `held` is false once its lock, leadership or job is lost.")
         return error
+
+    @staticmethod
+    def _is_calling(session: object) -> bool:
+        """Return whether the caller is part of a function that a client's ``transact`` runs."""
+        return (txn := _CALLING.get()) is not None and txn._attempt > 0 and txn._client._session is session
 
     def _check_running(self) -> None:
         if not self._attempt:

@@ -82,9 +82,7 @@ def restoration(config: Config, params: Mapping[str, Any], bump: int | None) -> 
         peer_urls=",".join(map(str, config.advertise_peer_urls)),
         bump_revision=bump,
     )
-    if not (
-        config.auto_repair or config.auto_join
-    ):  # no member could join, so the operator keeps the lists
+    if not (config.auto_repair or config.auto_join):  # no member could join, so the operator keeps the lists
         return wanted
     return replace(
         wanted, choose_members=partial(_choose_members, wanted, is_given=bool(params["initial_cluster"]))
