@@ -163,8 +163,9 @@ def lose_all_disks(everyone):
         assert host.run("systemctl show -P ActiveState kvorum") == "activating"
         host.run(f"! ls {DATA}/member/wal/*.wal")
 
+    timeline = admin.run("kvorumutl archive list 2>&1 | grep ^file: | tail -1")  # each restore began one
     on_all(everyone, "systemctl stop kvorum")
-    on_all(everyone, f"{RESTORE} --to-time {moment}")
+    on_all(everyone, f"{RESTORE} --to-time {moment} {timeline}")
     on_all(everyone, "systemctl start kvorum")
     voters(admin)
     assert admin.run(COLOUR) == "last"
