@@ -88,6 +88,11 @@ def test_the_settings_stay_right_after_a_host_is_added_and_all_disks_are_lost(tm
 <!-- until host1: voters 4 -->
 <!-- run host1: systemctl stop kvorum && rm -r /var/lib/kvorum/data && systemctl start kvorum -->
 <!-- until host1: voters 4 -->
+<!-- run all: systemctl stop kvorum -->
+<!-- run host4: systemctl stop kvorum && kvorumutl host force-new-cluster -->
+<!-- run all: kvorumutl host rejoin -->
+<!-- until host1: voters 4 -->
+<!-- run {EVERY}: rm -r /var/lib/kvorum/data/old-* -->
 {WRITE.format("blue")}
 <!-- run {EVERY}: systemctl stop kvorum -->
 <!-- run {EVERY}: rm -r /var/lib/kvorum/data && systemctl start --no-block kvorum -->

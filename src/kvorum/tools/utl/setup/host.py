@@ -72,11 +72,13 @@ class LocalHost:
         if missing:
             self.give(missing[-1])
 
-    def ask_next_start(self, request: NextStart) -> None:
+    def ask_next_start(self, request: NextStart, peers: Iterable[PeerStatus] = ()) -> None:
         self.make_folder(self.root)
         path = self.root / layout.NEXT_START_FILE
         path.unlink(missing_ok=True)
-        create_file(path, f"{request}\n".encode(), 0o644)
+        create_file(
+            path, "\n".join([request, *(url for one in peers for url in one.peer_urls), ""]).encode(), 0o644
+        )
 
     def statuses(self) -> list[PeerStatus]:
         """Return the statuses of the members with this token that respond, which may include this one."""

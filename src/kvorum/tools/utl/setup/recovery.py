@@ -208,7 +208,7 @@ def rejoin() -> None:
     systemctl("stop")
     with stopped(host):
         _set_aside(host)
-        host.ask_next_start(NextStart.JOIN)
+        host.ask_next_start(NextStart.JOIN, others)
     print("The member joins the running cluster; journalctl -u kvorum shows its progress.")
     systemctl("start")
     print("Next, where the administrator's folder is:\n  kvorumctl doctor")
