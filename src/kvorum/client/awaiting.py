@@ -1,7 +1,7 @@
 """Notices a write that a job's block has called without ``await``, so that the job does not count as done."""
 
+import asyncio
 import inspect
-import weakref
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from functools import wraps
@@ -12,29 +12,35 @@ _BLOCK: Final[ContextVar[Writes | None]] = ContextVar("writes", default=None)
 
 @final
 class Writes:
-    """The writes that the present task, and those that it starts, call from now until ``forgotten``."""
+    """The writes that the present task, and those that it starts, call from now until ``end``."""
 
     def __init__(self) -> None:
         self._outer: Final = _BLOCK.get()
-        self._calls: list[Any] | None = []
+        self._calls: list[Any] = []
+        self._is_open = True
         self._room = 64
         _BLOCK.set(self)
 
     def add(self, call: Coroutine[Any, Any, Any]) -> None:
         """Note a call, unless the block has ended."""
-        if self._calls is not None:
+        if self._is_open:
             if len(self._calls) >= self._room:  # a long job must not keep all its calls
                 self._calls = [*filter(_has_not_begun, self._calls)]
                 self._room += len(self._calls)
             self._calls.append(call)
 
-    def forgotten(self) -> list[str]:
-        """End the block, and return the names of the calls that the program has dropped without a start."""
+    def end(self) -> None:
+        """Note no more calls."""
         if _BLOCK.get() is self:
             _BLOCK.set(self._outer)
-        found = [(weakref.ref(one), one.__qualname__) for one in self._calls or () if _has_not_begun(one)]
-        self._calls = None
-        return [name for reference, name in found if reference() is None]
+        self._is_open = False
+
+    async def forgotten(self) -> str:
+        """Return the name of a call that has not begun, or an empty string."""
+        if any(map(_has_not_begun, self._calls)):
+            await asyncio.sleep(0)  # a task that was just created begins now
+        calls, self._calls = self._calls, []
+        return next((call.__qualname__ for call in calls if _has_not_begun(call)), "")
 
 
 def _has_not_begun(call: Coroutine[Any, Any, Any]) -> bool:

@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvorum import embed
-from kvorum.client import LeaseNotFoundError, PermissionDeniedError, QueueCounts
-from tests.client.asynchronous import SECONDS, with_clients
+from kvorum.client import LeaseNotFoundError, PermissionDeniedError, QueueCounts, QueuedItem
+from tests.client.asynchronous import SECONDS, with_clients, without_space
 from tests.support.waiting import wait_until
 
 NOT_AWAITED = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
@@ -100,6 +100,27 @@ async def test_a_cancellation_gives_the_item_back_and_a_wrong_handler_loses_none
         assert job.attempt == 1
 
 
+@pytest.mark.long
+def test_a_worker_that_starts_in_a_full_store_waits_for_space(caplog):
+    async def scenario(member):
+        async with asyncio.timeout(SECONDS), member.async_client() as client:
+            queue = client.queue("full")
+            await queue.put("item")
+
+            async def handle(_job):
+                queue.stop()
+
+            async with without_space(client):
+                running = asyncio.create_task(queue.run(handle))
+                while "was refused, and retries" not in caplog.text and not running.done():
+                    await asyncio.sleep(0.01)
+            await running
+            assert await queue.size() == 0
+
+    with embed.Member() as member:
+        asyncio.run(scenario(member))
+
+
 def test_threads_refuse_an_async_handler(client):
     async def handle(_job):
         sys.exit()
@@ -129,15 +150,16 @@ async def test_a_forgotten_await_loses_no_work(client):
         await queue.put("item")
         with pytest.raises(RuntimeError, match="`await` is missing"):
             async with queue.job(attempts=1):
-                forget()
+                assert (_kept := forget())
+        _kept.close()
     assert (await queue.counts()).failed == 4
 
     await queue.put("item")
     async with queue.job():
-        later, task = client.put("later", ""), asyncio.create_task(client.put("task", ""))
+        task = asyncio.create_task(client.put("task", ""))
         cancelled = asyncio.create_task(client.put("cancelled", ""))
         cancelled.cancel()
-    await asyncio.gather(later, task)
+    await task
     assert await queue.size() == 0
 
 
@@ -186,6 +208,7 @@ def test_items_are_listed_in_pages_and_cancelled_by_id(client):
             listed += page
             page = queue.items("waiting", limit=33, after=page[-1].position)
         assert [one.id for one in listed] == [*map(str, range(70))]
+        assert isinstance(listed[0], QueuedItem)
         others = [one for state in ("running", "delayed", "failed") for one in queue.items(state)]
         assert [(one.item.text, one.id, one.attempts, one.error) for one in others] == [
             ("running", job.id, 1, ""),

@@ -169,7 +169,7 @@ def test_the_asyncio_worker_runs_in_the_lifespan_of_fastapi(secured, tmp_path):
     here = files_for(member)
     variables = dict(line.split("=") for line in here["app.env"].splitlines())
     serve = "import fastapi, uvicorn\nuvicorn.run(fastapi.FastAPI(lifespan=lifespan), uds='socket')"
-    etcd.queue("/app/mails").put("Hej", id="ada")
+    etcd.queue("/app/mails").put("ada")
     with subprocess.Popen(
         [sys.executable, "-c", here["lifespan.py"] + serve],
         cwd=tmp_path,

@@ -26,8 +26,9 @@ from kvorum.client.expiry import Seconds, Ttl, seconds_of, ttl_seconds
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode
 from kvorum.client.operations import Comparison, Delete, Get, Put, Txn, exists, missing, mod_revision
+from kvorum.client.recipes import workers
 from kvorum.client.recipes.leases import checked_hold, lost, lost_at_once, stop_renewing
-from kvorum.client.recipes.queueing import census, listing, workers
+from kvorum.client.recipes.queueing import census, listing
 from kvorum.client.recipes.queueing.census import QueueCounts
 from kvorum.client.recipes.queueing.claim import Claim, Outcome, linger
 from kvorum.client.recipes.queueing.idle import IdleWorker, QueueStoppedError, Stop
@@ -123,8 +124,8 @@ class AsyncQueue:
         session = self._client._session
         if txn is None and AsyncTransaction._is_calling(session):
             raise ValueError(
-                "without txn=txn, the item would be added each time that the function of transact runs, and"
-                " also if the transaction fails. Pass txn=txn, or put the item after transact"
+                "without txn=txn, the item would be added even if the transaction fails or is repeated. Pass"
+                " txn=txn, or put the item after transact"
             )
         if txn is not None and not (_is(txn, AsyncTransaction) and txn._client._session is session):
             raise ValueError(
@@ -459,7 +460,7 @@ class AsyncJob:
     itself then probably causes them, as with a time limit that it always exceeds.
 
     During an outage, the end of the block waits until it can delete the item, but only for ``ttl`` seconds
-    once the queue is stopped. If the block has dropped a write of this client that it has not awaited, its
+    once the queue is stopped. If the block has called a write of the client without awaiting it, its
     end raises ``RuntimeError``, and the item is retried.
 
     The errors below are raised at the beginning of the block.
@@ -594,7 +595,9 @@ class AsyncJob:
     async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         claim, wait = self._claim, self._tickets.wait(self._client)
         outcome: Outcome = partial(self._failed, _LOST)
-        forgotten = self._writes.forgotten() if self._writes else []
+        writes, self._writes = self._writes, None
+        if writes is not None:
+            writes.end()
         try:
             if self._given_up is not None:
                 outcome = self._given_up
@@ -602,8 +605,8 @@ class AsyncJob:
                 reason = _describe(error, _[0] if _ else None)
                 is_failure = issubclass(error, Exception)
                 outcome = partial(self._failed, reason) if is_failure else partial(self._stopped, reason)
-            elif forgotten:
-                reason = f"the job is not done, because `await` is missing before {forgotten[0]}"
+            elif writes is not None and (name := await writes.forgotten()):
+                reason = f"the job is not done, because `await` is missing before {name}"
                 outcome = partial(self._failed, reason)
                 raise RuntimeError(reason)
             elif not claim.lease._inherited:
@@ -612,7 +615,7 @@ class AsyncJob:
                 if not (claim.is_finished and await self._unless_stopped(wait, claim.finish)):
                     raise lost(_LOST)
         finally:
-            self._in_use, self._writes = False, None
+            self._in_use = False
             if self._limit is not None and not claim.lease._inherited:
                 self._limit.cancel()
             is_urgent = self._waits_for_cleanup or claim.may_have_item or self._queue.stopped

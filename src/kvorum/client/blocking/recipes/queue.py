@@ -9,8 +9,8 @@ from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
+from kvorum.client.recipes import workers
 from kvorum.client.recipes.queue import AsyncJob, AsyncQueue
-from kvorum.client.recipes.queueing import workers
 from kvorum.client.recipes.queueing.census import QueueCounts
 from kvorum.client.recipes.queueing.listing import QueuedItem, State
 from kvorum.client.results import KeyValue
@@ -289,7 +289,7 @@ class Job(Blocking[AsyncJob]):
     itself then probably causes them, as with a time limit that it always exceeds.
 
     During an outage, the end of the block waits until it can delete the item, but only for ``ttl`` seconds
-    once the queue is stopped. If the block has dropped a write of this client that it has not awaited, its
+    once the queue is stopped. If the block has called a write of the client without awaiting it, its
     end raises ``RuntimeError``, and the item is retried.
 
     The errors below are raised at the beginning of the block.

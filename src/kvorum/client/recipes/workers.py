@@ -1,6 +1,6 @@
 """A queue's ``run``. The event loop takes and ends all jobs, also for handlers that run in threads.
 
-So no handler can keep an item beyond its limit or the grace period, or keep the worker from exiting.
+So no handler can keep an item beyond its limit or the grace period, or keep ``run`` from returning.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final, final
 
 from kvorum.client import limits
-from kvorum.client.errors import EtcdError
+from kvorum.client.errors import EtcdError, NoSpaceError
 from kvorum.client.interruptions.signals import is_from_handler
 from kvorum.client.recipes.queueing.claim import linger
 from kvorum.client.recipes.queueing.idle import QueueStoppedError
@@ -70,6 +70,8 @@ async def _work(queue: AsyncQueue, new_job: Callable[[], AsyncJob], handler: Han
                 _LOGGER.exception("attempt %d at %s of %s has failed", job.attempt, name, tickets.subject)
             elif isinstance(error, QueueStoppedError):
                 return
+            elif isinstance(error, NoSpaceError) and not tickets.hints.has_worked:
+                tickets.hints.has_worked = True  # the settings are right, so the next job waits for space
             elif isinstance(error, EtcdError) and tickets.hints.has_worked and not queue._client.closed:
                 _LOGGER.warning("%s cannot take an item, and retries: %s", tickets.subject, error)
                 await asyncio.sleep(limits.LONGEST_CALL_RETRY_SECONDS)
@@ -186,7 +188,7 @@ def _serve(
 
 def _outcome(handler: Callable[[AsyncJob], object], job: AsyncJob) -> BaseException | None:
     try:
-        if inspect.iscoroutine(result := handler(job)):
+        if inspect.iscoroutine(result := handler(job)) or inspect.isgenerator(result):
             result.close()
             return _WrongHandlerError(_NEEDS_BLOCKING)
     except BaseException as error:
