@@ -112,8 +112,9 @@ def test_a_worker_that_starts_in_a_full_store_waits_for_space(caplog):
 
             async with without_space(client):
                 running = asyncio.create_task(queue.run(handle))
-                while "was refused, and retries" not in caplog.text and not running.done():
-                    await asyncio.sleep(0.01)
+                await asyncio.to_thread(
+                    wait_until, lambda: "retries" in caplog.text or running.done(), "a retry"
+                )
             await running
             assert await queue.size() == 0
 
@@ -150,8 +151,8 @@ async def test_a_forgotten_await_loses_no_work(client):
         await queue.put("item")
         with pytest.raises(RuntimeError, match="`await` is missing"):
             async with queue.job(attempts=1):
-                assert (_kept := forget())
-        _kept.close()
+                kept = forget()
+        kept.close()
     assert (await queue.counts()).failed == 4
 
     await queue.put("item")
