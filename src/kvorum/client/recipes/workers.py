@@ -188,8 +188,9 @@ def _serve(
 
 def _outcome(handler: Callable[[AsyncJob], object], job: AsyncJob) -> BaseException | None:
     try:
-        if inspect.iscoroutine(result := handler(job)) or inspect.isgenerator(result):
+        if inspect.iscoroutine(result := handler(job)):
             result.close()
+        if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
             return _WrongHandlerError(_NEEDS_BLOCKING)
     except BaseException as error:
         # A coroutine cannot raise StopIteration, and the others would end the event loop.
