@@ -163,15 +163,15 @@ class MemberRecords:
         """Whether an operator says that the ID has never served. Unlike a flag, that is lost with a disk."""
         return self.disk.exists(os.path.join(self._config.data_dir, layout.NEVER_SERVED_FILE))
 
-    def next_start(self) -> tuple[NextStart | None, list[tuple[str, ...]]]:
-        """Return the request in the first line, and the peer URLs in the others, which the flags may lack."""
+    def next_start(self) -> tuple[NextStart | None, list[str]]:
+        """Return the request in the first line. The others add to ``--initial-cluster``, as ``NAME=URL``."""
         path = Path(self._config.data_dir, layout.NEXT_START_FILE)
-        word, *urls = (small_files.read_bytes(self.disk, path) or b"").decode(errors="replace").split() or [
-            ""
-        ]
+        word, *members = (small_files.read_bytes(self.disk, path) or b"").decode(
+            errors="replace"
+        ).split() or [""]
         request = NextStart(word) if word in NextStart else None
         is_old = request is NextStart.FORCE and abs(time.time() - path.stat().st_mtime) > _FORCE_SECONDS
-        return None if is_old else request, [(url,) for url in urls]
+        return None if is_old else request, members
 
     def drop_next_start(self) -> None:
         self._drop(layout.NEXT_START_FILE)

@@ -207,8 +207,11 @@ class StartCheck:
         self._attempt = _Attempt(has_missing_files=not (records.has_log and records.has_database))
         with suppress(OSError):  # the member starts all the same
             checks.empty_join = checks.set_aside.recent_empty_join()
-        request, addresses = records.next_start()
-        checks.read.addresses += addresses
+        request, members = records.next_start()
+        if members:
+            checks.config = replace(
+                checks.config, initial_cluster=",".join([self._flags.initial_cluster, *members])
+            )
         self._allow(request)
         if request is NextStart.FORCE and records.has_data:
             # If the start is refused, a restart must not force it at the first moment without a leader.

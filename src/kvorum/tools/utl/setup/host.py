@@ -4,7 +4,7 @@ import asyncio
 import os
 import subprocess
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, final
@@ -72,13 +72,15 @@ class LocalHost:
         if missing:
             self.give(missing[-1])
 
-    def ask_next_start(self, request: NextStart, peers: Iterable[PeerStatus] = ()) -> None:
+    def ask_next_start(self, request: NextStart, peers: Sequence[PeerStatus] = ()) -> None:
         self.make_folder(self.root)
         path = self.root / layout.NEXT_START_FILE
         path.unlink(missing_ok=True)
-        create_file(
-            path, "\n".join([request, *(url for one in peers for url in one.peer_urls), ""]).encode(), 0o644
+        listed = (
+            {str(url) for urls in self.config.initial_members().values() for url in urls} if peers else set()
         )
+        added = (f"{one.name}={url}" for one in peers for url in one.peer_urls if url not in listed)
+        create_file(path, "\n".join([request, *added, ""]).encode(), 0o644)
 
     def statuses(self) -> list[PeerStatus]:
         """Return the statuses of the members with this token that respond, which may include this one."""
