@@ -83,6 +83,7 @@ Error: the settings of kvorum.service are invalid...
 
 def test_the_settings_stay_right_after_a_host_is_added_and_all_disks_are_lost(tmp_path):
     steps = f"""{WRITE.format("green")}
+<!-- run host1: kvorumctl put later "so that the revision of green ends with three members" -->
 <!-- run host1: kvorumutl cluster add host4 && scp -rp host4 host4: -->
 <!-- run host4: kvorumutl host install ~/host4 -->
 <!-- until host1: voters 4 -->

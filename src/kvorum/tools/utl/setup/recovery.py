@@ -145,7 +145,7 @@ def _choose_members(wanted: Restore, members: Sequence[MemberInfo], *, is_given:
         voters = listed
     elif listed.isdisjoint(voters):
         problem = (
-            "the backup names none of this cluster's hosts, so give all of them the same members, such as"
+            "the backup has no member of this host's settings, so restore every host with one list, such as"
         )
         raise CtlError(EXIT_ERROR, f"{problem}:\n  --initial-cluster={shlex.quote(wanted.initial_cluster)}")
     else:
