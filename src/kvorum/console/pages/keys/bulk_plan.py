@@ -35,6 +35,7 @@ _UNCHANGED: Final = "unchanged"
 _BAD_POSITION: Final = "position is not that of an earlier piece"
 _ADVICE: Final = {
     "encoding": "; choose its encoding above",
+    "base64": "; choose the encoding Base64 above only if no text was typed in place of Base64",
     "leased": "; choose above what to do with such keys",
     "partial": "; you can accept a partial file above",
     "empty_values": "; you can accept missing values above",
