@@ -2,6 +2,7 @@
 
 import json
 import re
+from base64 import b64decode, b64encode
 from dataclasses import asdict
 
 import pytest
@@ -65,12 +66,6 @@ def test_an_export_is_read_whole_or_not_at_all(is_text):
         ('{"key":"name","value":"blue"}', "encoding", "text", {b"name": b"blue"}),
         ('{"kvs":[{"key":"YQ==","value":"MQ=="}]}', "encoding", "base64", ONE),
         ('{"key":"a","value_base64":"MQ=="}', "encoding", "text", ONE),
-        (
-            exported(False).replace('"/gAB"', '"live"'),
-            "encoding",
-            "base64",
-            VALUES | {b"c\xff": b"\x96+\xde"},
-        ),
         (LEASED, "leased", "skip", {}),
         (LEASED, "leased", "permanent", ONE),
         ("", "partial", True, {}),
@@ -85,6 +80,46 @@ def test_the_user_decides_what_a_file_leaves_open(text, choice, answer, values):
         read(text)
     assert refusal.value.choice == choice
     assert read(text, **{choice: answer}) == values
+
+
+@pytest.mark.parametrize(
+    "typed",
+    ["blue", "true", "8080", "3600", "168h", "file", "None", "/usr/bin", "Server01", "key=", "c0ffee42" * 17],
+)
+def test_text_in_place_of_base64_needs_a_decision(typed):
+    binary = KeyValue(key=b"a", value=b"\xff", mod_revision=2)
+    for text in (
+        RECORD,
+        f'{{"header":{{"revision":2}},"kvs":[{RECORD}],"count":1}}',  # also the console of 0.4.0
+        '{"key":"a","value_base64":"/w==","encoding":"text","count":1}',  # 0.4.0
+        exported_line(binary, 1, is_text=False),
+        exported_line(binary, 1, is_text=True),
+    ):
+        edited = re.sub("MQ==|/w==", typed, text)
+        with pytest.raises(KeyFileError, match="may be typed text") as refusal:
+            KeyFile(edited.encode(), ImportChoices())
+        assert refusal.value.choice == "base64"
+        with pytest.raises(KeyFileError):
+            KeyFile(edited.encode(), ImportChoices("text"))
+        assert KeyFile(edited.encode(), ImportChoices("base64")).values == {b"a": b64decode(typed)}
+        advised = re.search('write "(.*)" there', str(refusal.value))[1]
+        assert KeyFile(RECORD.replace("MQ==", advised).encode(), ImportChoices()).values == {
+            b"a": typed.encode()
+        }
+
+
+def test_a_checksum_reveals_any_change_of_base64():
+    edited = exported(False).replace('"/gAB"', '"MQ=="')
+    with pytest.raises(KeyFileError, match="changed after its export"):
+        read(edited)
+    assert read(edited, encoding="base64") == VALUES | {b"c\xff": b"1"}
+
+
+@pytest.mark.parametrize(
+    "value", [b"k8s\0\n\xff", b"k8s:enc:\xff", bytes(8), bytes(range(99)), b"nil", b"a\r\n", "日本".encode()]
+)
+def test_what_nobody_types_needs_no_decision(value):
+    assert read(RECORD.replace("MQ==", b64encode(value).decode())) == {b"a": value}
 
 
 @pytest.mark.parametrize("indent", [None, 1])

@@ -1,4 +1,4 @@
-"""The files that ``kvorumctl export`` writes, and that ``kvorumctl import`` and the console read.
+"""The files of keys that ``kvorumctl`` and the console export and import.
 
 A file is a sequence of JSON documents of these kinds:
 
@@ -10,8 +10,9 @@ Many words are also valid Base64, so the content of a record never decides how i
 it has a ``mod_revision``, as in etcd, and text if it has ``"encoding": "text"``. Otherwise the user must say.
 In a text record, bytes that are not UTF-8 are in ``key_base64`` or ``value_base64``.
 
-Each exported record has the ``count`` of all, which reveals a file that was cut off between two lines. One in
-Base64 also has a ``crc32``, which reveals a word that was typed in place of its key or value.
+Each exported record has the ``count`` of all, which reveals a file that was cut off between two lines. One
+with Base64 also has a ``crc32``, which reveals a word that was typed in its place. The user must confirm
+Base64 that looks typed and has no such proof.
 """
 
 import codecs
@@ -26,6 +27,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, final
 
 from kvorum.base.golang import quote
+from kvorum.client import KeyValue
 from kvorum.diagnosis import limits
 from kvorum.proto import kv_pb2 as mvccpb
 
@@ -38,6 +40,12 @@ _LONG_PART: Final = re.compile(r'\[|\{\s*"text"\s*:\s*\{|\{(?:[^][{}]|\{[^{}]*\}
 _SPACE: Final = re.compile(r"\s*")
 _COLON: Final = re.compile(r"\s*:\s*")
 _COMMA: Final = re.compile(r"\s*,")
+_WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+|[0-9]+|[0-9a-z]{4}")
+_TOKEN: Final = re.compile(r"[A-Za-z0-9+/]{1,128}|[0-9A-Fa-f]+")
+"""What people type or paste, and is also Base64 if its length is a multiple of 4."""
+_PLAIN: Final = re.compile(rb"[\w ./:-]+")
+_KUBERNETES: Final = (b"k8s\0", b"k8s:enc:")
+"""The beginnings of its objects in protobuf, and of encrypted ones."""
 _RESPONSE_FIELDS: Final = frozenset(("header", "kvs", "more", "count"))
 _RECORD_FIELDS: Final = frozenset(
     (
@@ -47,7 +55,7 @@ _RECORD_FIELDS: Final = frozenset(
 )  # fmt: skip
 
 
-def exported_line(pair: mvccpb.KeyValue, count: int, *, is_text: bool) -> str:
+def exported_line(pair: mvccpb.KeyValue | KeyValue, count: int, *, is_text: bool) -> str:
     """Return the record of one of ``count`` keys. It always has a value, so that a missing one is noticed."""
     fields: dict[str, str | int] = {}
     for name, data in (("key", pair.key), ("value", pair.value)):
@@ -59,6 +67,7 @@ def exported_line(pair: mvccpb.KeyValue, count: int, *, is_text: bool) -> str:
         fields["encoding"] = "text"
     else:
         fields |= {name: getattr(pair, name) for name in ("create_revision", "mod_revision", "version")}
+    if not fields.keys() >= {"key", "value", "encoding"}:
         fields["crc32"] = zlib.crc32(pair.key + pair.value)
     if pair.lease:
         fields["lease"] = pair.lease
@@ -79,7 +88,10 @@ class ImportChoices(NamedTuple):
 
 @final
 class KeyFileError(Exception):
-    """A file cannot be imported. ``choice`` is the field of ``ImportChoices`` that would help, or empty."""
+    """A file cannot be imported. ``choice`` is the field of ``ImportChoices`` that would help, if any.
+
+    It is ``base64`` if only that ``encoding`` would.
+    """
 
     def __init__(self, problem: str, choice: str = "") -> None:
         super().__init__(problem)
@@ -260,9 +272,8 @@ class KeyFile:
             self._note_no_value(place)
             record["value"] = ""
         key, value = _field(record, "key", encoding, place), _field(record, "value", encoding, place)
-        is_changed = "crc32" in record and _number(record, "crc32", place) != zlib.crc32(key + value)
-        if is_changed and not self._choices.encoding:
-            raise KeyFileError(f"{place} was changed after its export, and may not be Base64", "encoding")
+        if self._choices.encoding != "base64":
+            _refuse_typed_text(record, encoding, key, value, place)
         if count := _number(record, "count", place):
             self.position.counts[str(count)] = self.position.counts.get(str(count), 0) + 1
         if _number(record, "lease", place) and self._choices.leased != "permanent":
@@ -281,7 +292,7 @@ class KeyFile:
             raise KeyFileError(f"{place} does not say whether it is text or Base64", "encoding")
         if stated not in ("", "text", "base64"):
             raise KeyFileError(f'{place} has an encoding other than "text" and "base64"')
-        if chosen and stated != chosen:
+        if (chosen, stated) == ("text", "base64"):  # the opposite confirms the Base64 in text records
             field = "encoding" if "encoding" in record else "mod_revision"
             raise KeyFileError(f'{place} is not {chosen}: its field "{field}" says that it is {stated}')
         return stated
@@ -300,6 +311,40 @@ def _check_fields(fields: dict[str, Any], known: Collection[str], place: str) ->
             raise KeyFileError(f"{place} has the unknown field {name!r:.100} (write keys as {example})")
 
 
+def _refuse_typed_text(record: dict[str, Any], encoding: str, key: bytes, value: bytes, place: str) -> None:
+    """Raise KeyFileError if a record may have text where its export had Base64."""
+    if "crc32" in record and _number(record, "crc32", place) == zlib.crc32(key + value):
+        return
+    for name, data in (("key", key), ("value", value)):
+        binary = f"{name}_base64"
+        # Without a count, a person has chosen the field for Base64.
+        text = record.get(binary) if "count" in record else None
+        if encoding == "base64":
+            text = record.get(name, text)
+        if text and _looks_typed(text, data):
+            what = f"the {name} {text!r:.140} in {place} may be typed text or Base64"
+            raise KeyFileError(f"{what}{_how_to_type(text)}", "base64")
+    if "crc32" in record and encoding == "base64":
+        raise KeyFileError(f"{place} was changed after its export, and may not be Base64", "base64")
+
+
+def _looks_typed(text: str, data: bytes) -> bool:
+    """Return whether a person may have meant ``text`` itself, and not the ``data`` that it is in Base64."""
+    if _WORD.fullmatch(text):  # some decode to printable nonsense: "file" to "~)^"
+        return not _PLAIN.fullmatch(data)
+    if not _TOKEN.fullmatch(text):
+        return b64encode(data).decode() != text  # no program pads like "key="
+    with suppress(UnicodeDecodeError):
+        if "".join(data.decode().split()).isprintable():
+            return False
+    return not data.startswith(_KUBERNETES)
+
+
+def _how_to_type(text: str) -> str:
+    encoded = b64encode(text.encode(errors="replace")).decode()
+    return f' (to store it as text, write "{encoded}" there)' if len(encoded) < 200 else ""
+
+
 def _field(record: dict[str, Any], name: str, encoding: str, place: str) -> bytes:
     binary = f"{name}_base64"
     if (name in record) == (binary in record):
@@ -315,7 +360,8 @@ def _bytes(text: object, encoding: str, what: str) -> bytes:
     try:
         return text.encode() if encoding == "text" else b64decode(text, validate=True)
     except ValueError:
-        raise KeyFileError(f"{what} is not {'valid Unicode' if encoding == 'text' else 'Base64'}") from None
+        expected = "valid Unicode" if encoding == "text" else f"Base64{_how_to_type(text)}"
+        raise KeyFileError(f"{what} is not {expected}") from None
 
 
 def _number(fields: dict[str, Any], name: str, place: str) -> int:

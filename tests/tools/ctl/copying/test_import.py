@@ -49,6 +49,9 @@ def test_each_form_brings_the_same_keys(ctl, client, member):
     ]:
         client.delete(b"\0", b"\0")
         done = ctl("import", stdin=text.encode())
+        if "crc32" not in text:  # the Base64 of a short binary value could be typed text
+            assert (done.status, "add --base64" in done.error[0], client.get(b"a")) == (3, True, None)
+            done = ctl("import", "--base64", stdin=text.encode())
         assert (done.stdout, done.error) == (b"imported keys: 3\n", [])
         assert {key: client.get(key) for key in VALUES} == VALUES
 

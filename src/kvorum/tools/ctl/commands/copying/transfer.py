@@ -37,6 +37,7 @@ _RESUMPTIONS: Final = 3
 """How often ``history`` continues after its watch has broken."""
 _ADVICE: Final = {
     "encoding": "say which it is with --text or --base64",
+    "base64": "add --base64 only if no text was typed in place of Base64",
     "leased": "add --leased=skip to leave out such keys, or --leased=permanent to import them",
     "partial": "add --partial to import it anyway",
     "empty_values": "add --empty-values if the values are really empty",
