@@ -115,6 +115,7 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
         "slow": {},
         "plan_import": many | {"piece": piece, "is_last": True, "encoding": "", "leased": ""},
         "plan_delete plan_revert plan_undo write_batch export": many | {"revision": 2, "keys": [item]},
+        "export_revision": many,
         "plan_restore": many | {"prefix": "", "first": 4, "last": 4},
         "plan_copy": many | {"source": "", "target": "new/"},
         "transaction transaction_code": steps,

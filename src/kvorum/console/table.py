@@ -57,6 +57,7 @@ READS: Final[dict[str, CallHandler]] = {
     "revision_at": revision_times.revision_at,
     "revision_times": revision_times.times_of,
     "check_yaml": values.check_yaml,
+    "export_revision": selection.export_revision,
     "request_limits": bulk_write.request_limits,
     "plan_delete": bulk_plan.plan_delete,
     "plan_copy": bulk_plan.plan_copy,

@@ -15,8 +15,9 @@ from tests.conftest import StartMember
 from tests.console.keys.test_tree import put_all
 from tests.console.operating import grant
 from tests.support.clients.console import Console, RefusedCallError
-from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
+from tests.tools.ctl.conftest import Run
+from tests.tools.ctl.conftest import kvorumctl as kvorumctl
 
 pytestmark = pytest.mark.long
 
@@ -71,20 +72,19 @@ def export(console: Console, **fields: object) -> bytes:
         return answer.read()
 
 
-def printed(member: Member) -> bytes:
-    return Etcdctl(member.endpoint).run("get", "", "--prefix", "-w", "json").stdout.encode()
-
-
-def test_an_export_is_what_etcdctl_prints(console: Console, client: Client, member: Member) -> None:
-    assert export(console, selected=branches("")) == printed(member)
+def test_an_export_is_what_kvorumctl_prints(
+    console: Console, client: Client, member: Member, kvorumctl: Run
+) -> None:
+    printed = partial(kvorumctl, "--endpoints", member.endpoint, "export", "--text")
+    assert export(console, selected=branches("")) == printed().stdout
     with client.lease(600) as lease:
         put_all(client, (b"a/%d" % number for number in range(100)))
         client.put(b"\xff", "", lease=lease)
         then = client.put(bytes(range(256)), bytes(range(256))).revision
-        expected = printed(member)
+        expected = printed().stdout
     overlapping = [{"key": "\xff"}, *branches("a/1", "\0", "a/", "\xff", "a/"), {"key": "a/5"}]
     for selected in (overlapping, overlapping + branches("")):
-        assert export(console, selected=selected, revision=then).replace(b',"value":""', b"") == expected
+        assert export(console, selected=selected, revision=then) == expected
 
 
 def test_every_export_can_be_imported(console: Console, client: Client) -> None:

@@ -1,16 +1,16 @@
 """Keys and branches that the user has selected, and their export."""
 
-from base64 import b64encode
 from bisect import bisect_right
 from collections.abc import AsyncGenerator
 from typing import Final, final
 
-from kvorum.client import KeyRange, KeyValue, KeyValues, prefix
+from kvorum.client import KeyRange, KeyValues, prefix
 from kvorum.console import limits
-from kvorum.console.calls import ConsoleError
+from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
+from kvorum.console.revisions import current_revision
+from kvorum.diagnosis.key_files import EMPTY_EXPORT, exported_line
 from kvorum.diagnosis.scan import scan
-from kvorum.proto import rpc_pb2 as pb
 
 
 @final
@@ -52,24 +52,17 @@ class SelectedKeys:
                     start = end
 
 
+async def export_revision(call: PageCall) -> Answer:
+    """Return the present ``revision``, which the page needs because an export does not name it."""
+    return {"revision": await current_revision(call.client, SelectedKeys(call).ranges[0].start)}
+
+
 async def export(call: PageCall) -> AsyncGenerator[bytes]:
-    """Yield the selected keys as of ``revision``, as ``etcdctl get -w json`` prints them. 0 is now."""
+    """Yield the selected keys as of ``revision``, as ``kvorumctl export --text`` prints them. 0 is now."""
     selection = SelectedKeys(call, call.revision("revision", 0))
-    request = pb.RangeRequest(key=selection.ranges[0].start, count_only=True)
-    header = (await call.client.call("KV/Range", request, pb.RangeResponse, repeatable=True)).header
-    selection.revision = selection.revision or header.revision
-    numbers = (header.cluster_id, header.member_id, selection.revision, header.raft_term)
-    head = b'{"header":{"cluster_id":%d,"member_id":%d,"revision":%d,"raft_term":%d}' % numbers
-    count = 0
+    selection.revision = selection.revision or await current_revision(call.client, selection.ranges[0].start)
+    count = sum([await call.client.count(keys, revision=selection.revision) for keys in selection.ranges])
     async for _, found in selection.slices():
-        yield (b"," if count else head + b',"kvs":[') + b",".join(map(_exported, found))
-        count += len(found)
-    yield b'],"count":%d}\n' % count if count else head + b"}\n"
-
-
-def _exported(kv: KeyValue) -> bytes:
-    """Unlike etcdctl, write an empty value. Otherwise a file could look like one from ``--keys-only``."""
-    value = b',"value":"%b"' % b64encode(kv.value)
-    lease = b',"lease":%d' % kv.lease if kv.lease else b""
-    fields = (b64encode(kv.key), kv.create_revision, kv.mod_revision, kv.version, value, lease)
-    return b'{"key":"%b","create_revision":%d,"mod_revision":%d,"version":%d%b%b}' % fields
+        yield "".join(f"{exported_line(kv, count, is_text=True)}\n" for kv in found).encode()
+    if not count:
+        yield f"{EMPTY_EXPORT}\n".encode()

@@ -1,10 +1,11 @@
 // What a user can do with selected keys. `selected` is a sorted list, as selection.py reads it.
 
-import { failure, fetchFile, stream } from "../lib/api.js";
+import { call, failure, fetchFile, stream } from "../lib/api.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import { button, checkbox, codeInput, field, fill, h, openDialog, saveFile } from "../lib/dom.js";
 import { revisionIn, revisionInput } from "../lib/query.js";
 import { texts } from "../texts/bulk.js";
+import { texts as fileTexts } from "../texts/key-files.js";
 import { recordedDeletion } from "./deletions.js";
 import { ChangeDialog, problemBox, restoreDialog } from "./dialog.js";
 
@@ -83,17 +84,12 @@ export async function exportKeys(selected, revision) {
   const leave = button(texts.cancel, () => dialog.close());
   const { dialog, closed } = openDialog(texts.exportTitle, content, leave, { class: "bulk" });
   try {
-    const file = await fetchFile(
-      "export",
-      { selected, revision },
-      (bytes) => fill(size, texts.bytes(bytes)),
-      closed,
-    );
-    const [, readAt] = /"revision":(\d+)/.exec(await file.slice(0, 200).text());
-    const [, count = 0] = /"count":(\d+)/.exec(await file.slice(-40).text()) ?? [];
-    saveFile(file, texts.fileName(readAt));
-    const result = h("p", { role: "alert" }, texts.exported(Number(count), readAt, file.size));
-    fill(content, result, h("p", { class: "hint" }, texts.aboutExport));
+    revision ||= (await call("export_revision", { selected }, closed)).revision;
+    const file = await fetchFile("export", { selected, revision }, (bytes) => fill(size, texts.bytes(bytes)), closed);
+    const [, count] = /"count":(\d+)}\n$/.exec(await file.slice(-40).text());
+    saveFile(file, fileTexts.exportName(revision));
+    const result = h("p", { role: "alert" }, texts.exported(Number(count), revision, file.size));
+    fill(content, result, h("p", { class: "hint" }, fileTexts.aboutFormat));
   } catch (error) {
     if (failure(error))
       fill(content, problemBox(error.kind === "offline" ? { kind: "cut", message: error.message } : error));
