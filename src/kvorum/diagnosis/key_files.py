@@ -317,7 +317,7 @@ def _refuse_typed_text(record: dict[str, Any], encoding: str, key: bytes, value:
         return
     for name, data in (("key", key), ("value", value)):
         binary = f"{name}_base64"
-        # Without a count, a person has chosen the field for Base64.
+        # A record without a count is hand-written, or from 0.3.0, whose text leaves no choice of base64.
         text = record.get(binary) if "count" in record else None
         if encoding == "base64":
             text = record.get(name, text)
