@@ -100,6 +100,7 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
     keys = item | {"prefix": "", "separator": "/", "mod_revision": 2, "text": "class", "within": "both"}
     rows = [item | {"kind": "reset", "value": ""}]
     many = {"selected": [{"key": "", "is_branch": True}], "rows": rows, "max_ops": 9, "max_bytes": 9999}
+    spans = [{"first": 3, "last": 3}]
     piece = b64encode(json.dumps({"text": {KEY: "new"}}).encode()).decode()
     steps = {"when": [], "then": [{"action": "delete", "key": "", "is_prefix": True}], "otherwise": []}
     modified = json.loads(v2(guarded, "GET", "keys/old"))["node"]["modifiedIndex"]
@@ -114,7 +115,7 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
         "revision_times": {"revisions": [{"revision": 2}]},
         "slow": {},
         "plan_import": many | {"piece": piece, "is_last": True, "encoding": "", "leased": ""},
-        "plan_delete plan_revert plan_undo write_batch export": many | {"revision": 2, "keys": [item]},
+        "plan_delete plan_revert plan_undo write_batch export": many | {"revision": 2, "spans": spans},
         "plan_restore": many | {"prefix": "", "first": 4, "last": 4},
         "plan_copy": many | {"source": "", "target": "new/"},
         "transaction transaction_code": steps,

@@ -126,8 +126,12 @@ class ChangeWriter:
         self.most_bytes: Final = most_bytes - HEADER_BYTES
         self.written = 0
         """Number of keys in confirmed transactions."""
+        self.revisions: Final[list[int]] = []
+        """The revisions of these transactions."""
         self.found = 0
         """Number of keys that were already as they shall be."""
+        self.found_at: Final[list[int]] = []
+        """The revisions that have written them, with 0 for one that is unknown because it only deleted."""
         self.has_doubt = False
         """Whether a transaction had no result. It may have written the keys that were ``found``."""
         self.made_permanent = 0
@@ -196,6 +200,7 @@ class ChangeWriter:
             store = await self._read(batch)
             if not all(change.is_done(store) for change in batch):
                 raise
+            self.revisions.extend({kv.mod_revision for kv in store.values()})
         except EtcdError as error:
             if not is_too_large(error) or len(batch) > 1:
                 raise
@@ -204,6 +209,7 @@ class ChangeWriter:
         else:
             if not written:
                 return await self._still_unchanged(batch)
+            self.revisions.append(written.revision)
         self.written += len(batch)
         return []
 
@@ -212,13 +218,14 @@ class ChangeWriter:
         store = await self._read(batch)
         revisions = {key: kv.mod_revision for key, kv in store.items()}
         done = [change for change in batch if change.is_done(store)]
-        put_at = next((revisions[change.key] for change in done if change.kind != DELETE), 0)
+        put_at = min((revisions[change.key] for change in done if change.kind != DELETE), default=0)
         if put_at and len(done) < len(batch):
             # If that was this transaction, others have changed the remaining keys only after it.
             with suppress(CompactedError):
                 then = await self._read(batch, put_at)
                 done = batch if all(change.is_done(then) for change in batch) else done
         self.found += len(done)
+        self.found_at.extend([put_at] if done else [])
         finished, rest = {change.key for change in done}, []
         for change in (one for one in batch if one.key not in finished):
             if all(revisions.get(key, 0) == seen for key, seen in change.seen.items()):

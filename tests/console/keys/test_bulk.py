@@ -100,7 +100,7 @@ def test_a_deletion_in_parts_is_restored_whole(console: Console, client: Client)
     first = client.put("m/200", "changed").revision
     for number, batch in enumerate(preview.batches):
         client.delete("y")
-        last = preview.write_batch(batch)["revision"]
+        last = preview.write_batch(batch)["spans"][-1]["last"]
         client.put("y", str(number))
     unrelated = client.delete(prefix("z/")).revision
     assert (len(preview.batches), preview.skipped) == (3, {"m/200": "changed"})
@@ -128,10 +128,8 @@ def test_a_deletion_spares_new_and_changed_keys(console: Console, client: Client
     assert (answer["written"], answer["found"], preview.skipped) == (298, 1, {"a/100": "changed"})
     assert store(client) == {"a/100": "changed", "a/1000": "new"}
     assert answer["is_split"]
-    assert (
-        Preview(console, "restore", prefix="", first=batch["revision"], last=answer["revision"]).write()
-        == 299
-    )
+    last = answer["spans"][-1]["last"]
+    assert Preview(console, "restore", prefix="", first=batch["revision"], last=last).write() == 299
 
 
 @pytest.mark.parametrize("change", [Put("a/1", "x"), Delete("a/1"), Put("b/1", "x"), Delete("b/1")], ids=repr)
@@ -148,7 +146,7 @@ def test_a_repeated_batch_finds_what_it_has_written(console: Console, client: Cl
     preview = imported(console, {"a": "1", "b": "2"})
     preview.write()
     revision = client.put("a", "later").revision
-    assert preview.write_batch(preview.batches[0]) == {"written": 0, "found": 2, "skipped": []}
+    assert preview.write_batch(preview.batches[0]) == {"written": 0, "found": 2, "spans": [], "skipped": []}
     assert client.range("a").revision == revision
 
 
@@ -156,13 +154,13 @@ def test_old_keys_return_with_their_leases_or_not_at_all(console: Console, leasi
     grant(leasing, 7, "living", value="old")
     grant(leasing, 8, "ended", value="old")
     preview = imported(console, {"living": "new", "new": ""}, overwrites=True)
-    preview.write()
+    spans = preview.write_batch(preview.batches[0])["spans"]
     leasing.leases.revoke(8)
     leasing.put("other", "")
     then = preview.batches[0]["revision"]
     revert = partial(Preview, console, "revert", selected=branches(""), revision=then)
     assert revert().groups == {"reset": 1, "delete": 2, "lease_gone": 1}
-    assert Preview(console, "undo", keys=preview.rows, revision=then).write() == 2
+    assert Preview(console, "undo", rows=preview.rows, revision=then, spans=spans).write() == 2
     assert (store(leasing), leasing.range("living")[0].lease) == ({"living": "old", "other": ""}, 7)
     assert revert(restores_expired=True).write() == 2
     assert [(kv.name, kv.lease) for kv in leasing.range(EVERYTHING)] == [("ended", 0), ("living", 7)]

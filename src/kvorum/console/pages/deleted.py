@@ -11,12 +11,13 @@ another call continues. The list is complete when ``next`` is not above ``oldest
 import asyncio
 import time
 from bisect import bisect_left, bisect_right
+from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Sequence
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 from itertools import chain
 from typing import Final, NamedTuple, final
 
-from kvorum.client import AsyncClient, CompactedError, EtcdError, prefix
+from kvorum.client import AsyncClient, CompactedError, EtcdError, KeyRange, prefix
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
@@ -26,6 +27,8 @@ from kvorum.errors import RESOURCE_EXHAUSTED
 from kvorum.proto import kv_pb2
 
 _READERS: Final = asyncio.Semaphore(limits.HISTORY_READERS)
+_GAP_REVISIONS: Final = 50
+"""What other clients may write between two parts of a deletion."""
 
 
 @final
@@ -67,19 +70,20 @@ async def list_deleted(call: PageCall) -> AsyncGenerator[Answer]:
 async def _read_period(client: AsyncClient, branch: bytes, first: int, last: int) -> list[_Deletion]:
     """Return the newest deletions from ``first`` to ``last``: all of them, or enough to fill a page."""
     found: list[_Deletion] = []
-    async with _history(client, branch, first, last) as answers:
+    async with history(client, prefix(branch), first, last) as answers:
         async for events in answers:
             found = _first_page(chain(_newest_first(events, last), found))
     return found
 
 
 @asynccontextmanager
-async def _history(
-    client: AsyncClient, branch: bytes, first: int, last: int
+async def history(
+    client: AsyncClient, keys: KeyRange, first: int, last: int, *, only_deletions: bool = True
 ) -> AsyncIterator[AsyncIterator[Sequence[kv_pb2.Event]]]:
+    """Give the events from ``first`` to ``last`` or further, within the console's limits."""
     patient = client.with_timeout(2 * limits.PERIOD_SECONDS)  # the limit of the period comes first
     answers = replay.changes(
-        patient, prefix(branch), first, last, only_deletions=True, max_bytes=limits.DELETION_BYTES
+        patient, keys, first, last, only_deletions=only_deletions, max_bytes=limits.DELETION_BYTES
     )
     try:
         async with _READERS, asyncio.timeout(limits.PERIOD_SECONDS), aclosing(answers):
@@ -87,7 +91,7 @@ async def _history(
     except EtcdError as error:
         if error.code != RESOURCE_EXHAUSTED:
             raise
-        raise ConsoleError("long_history", f"the deletions since revision {first} are too large") from None
+        raise ConsoleError("long_history", f"the changes since revision {first} are too large") from None
     except TimeoutError:
         raise ConsoleError("long_history", f"the history since revision {first} takes too long") from None
 
@@ -95,10 +99,28 @@ async def _history(
 async def deleted_keys(client: AsyncClient, branch: bytes, first: int, last: int) -> dict[bytes, int]:
     """Return the keys that the revisions ``first`` to ``last`` have deleted, each with the last of these."""
     found: dict[bytes, int] = {}
-    async with _history(client, branch, first, last) as answers:
+    async with history(client, prefix(branch), first, last) as answers:
         async for events in answers:
             found |= {event.kv.key: _revision_of(event) for event in events if _revision_of(event) <= last}
     return found
+
+
+async def adjoining(client: AsyncClient, branch: bytes, first: int, last: int, span: range) -> Answer | None:
+    """Return the ``count`` of keys that were deleted just before ``first`` or after ``last``, if any.
+
+    They may be further parts of one deletion, which then lasts from the answer's ``first`` to its ``last``.
+    ``span`` has the revisions of the history.
+    """
+    start, end = max(first - limits.FIRST_PERIOD, span[0]), min(last + limits.FIRST_PERIOD, span[-1])
+    counts: Counter[int] = Counter()
+    with suppress(ConsoleError, CompactedError):  # the keys that were asked for can be restored anyway
+        for side in ((start, first - 1), (last + 1, end)):
+            counts.update((await deleted_keys(client, branch, *side)).values())
+    count = 0
+    for revision in sorted(counts, key=lambda one: abs(one - first)):
+        if first - _GAP_REVISIONS <= revision <= last + _GAP_REVISIONS:
+            first, last, count = min(first, revision), max(last, revision), count + counts[revision]
+    return {"first": first, "last": last, "count": count} if count else None
 
 
 def _newest_first(events: Sequence[kv_pb2.Event], last: int) -> Iterator[_Deletion]:

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import pytest
 from playwright.sync_api import Page, Route
 
 from kvorum.client import EVERYTHING, Client, Put, prefix
@@ -11,7 +12,7 @@ from tests.console.stores import put_keys
 from tests.support import process
 from tests.support.clients.console import Console
 from tests.support.cluster import forming
-from tests.system.browser.keys.test_bulk import box
+from tests.system.browser.keys.test_bulk import box, groups, preview_rename
 from tests.system.browser.keys.test_past import go_to
 from tests.system.browser.steps import check_layouts, expect, open_page, press, visit
 
@@ -101,6 +102,7 @@ def test_an_import_is_undone_at_once_or_later(
     page.get_by_label("File from").set_input_files(file)
     box(page, "Overwrite keys that exist").check()
     press(page, "Preview")
+    expect(page.get_by_role("row", name="long")).to_contain_text("…me same old…me same new")
     page.get_by_role("row", name="long").get_by_role("button", name="Compare").click()
     expect(page.locator("dialog :is(del, ins)")).to_have_text(["old", "new"])
     check_layouts(page)
@@ -111,12 +113,63 @@ def test_an_import_is_undone_at_once_or_later(
     press(page, "Revert 2 keys")
     expect(page.get_by_text("Reverted 2 keys")).to_be_visible()
     assert store(client) == before | {"other": ""}
+    expect(page.get_by_text("Imported 2 keys")).to_have_count(0)
     page.reload()
     go_to(page, revision - 2)
     press(page, "Select")
     box(page, "All keys").check()
     press(page, "Restore…", "Restore 1 key", "Close")
     assert store(client) == before
+
+
+@pytest.mark.parametrize("is_later", [False, True])
+def test_an_undo_spares_what_has_changed_since(is_later: bool, page, console, client) -> None:
+    def write_among_them(route: Route) -> None:
+        client.put("b/0001-other", "other")
+        route.fetch()
+        route.abort()  # the next attempt finds the keys
+
+    put_keys(client, "a/", 150)
+    before = store(client) | {"b/0001-other": "other"}
+    visit(page, console)
+    preview_rename(page)
+    expect(groups(page)).to_contain_text(["To create150 keys", "Originals to delete150 keys"])
+    page.route("**/write_batch", write_among_them, times=1)
+    press(page, "Rename 150 keys")
+    address = page.get_by_role("link", name="this link").evaluate("(link) => link.href")
+    changed = {"a/0005": "again", "b/0007": "new", "b/0149": "v"}
+    client.txn(then=[Put(*item) for item in changed.items()])
+    if is_later:
+        page.goto("about:blank")
+        page.goto(address)
+    else:
+        press(page, "Undo…")
+    page.get_by_label("List").select_option("changed_since")
+    expect(page.locator("dialog td:first-child")).to_have_text(list(changed))
+    if is_later:
+        box(page, "Also revert keys that have changed since, and lose those changes").check()
+        press(page, "Preview")
+    press(page, f"Revert {300 if is_later else 297} keys")
+    expect(page.locator("dialog h3")).to_have_text([f"Reverted {300 if is_later else 297} keys"])
+    assert store(client) == (before if is_later else before | changed)
+
+
+def test_a_part_of_a_deletion_is_not_called_the_whole(page: Page, console: Console, client: Client) -> None:
+    put_keys(client, "a/", 25)
+    client.compact(client.put("start", "").revision)
+    first, _, last = (client.delete(prefix(f"a/00{tens}")).revision for tens in range(3))
+    visit(page, console)
+    open_page(page, "Deleted keys")
+    press(page, "Restore these 5 keys…")
+    expect(page.locator("dialog")).to_contain_text(f"{first} to {last} have deleted 20 more keys")
+    page.get_by_label("From revision").fill(str(first))
+    press(page, "Preview", "Restore 25 keys")
+    expect(page.get_by_text("Exists again")).to_have_count(25)
+    press(page, "Undo…", "Revert 25 keys")
+    expect(page.locator("dialog h3")).to_have_text(["Reverted 25 keys"])
+    press(page, "Close")
+    expect(page.get_by_role("button", name="Restore", exact=True)).to_have_count(25)
+    expect(page.get_by_text("Exists again")).to_have_count(0)
 
 
 def test_a_rename_outlasts_the_leader(page: Page, tmp_path: Path) -> None:

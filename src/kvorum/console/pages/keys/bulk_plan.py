@@ -5,15 +5,18 @@ are left out. It was read at its ``revision``. The page keeps the batches, and s
 one by one. So the console keeps no state, and a compaction after the preview does no harm.
 
 A row has a ``kind`` and a ``key``. If the key exists, the row has its ``revision``, the start of its value
-(``before``) and the ``before_size``. The new ``value`` is complete, and in Base64.
+(``before``) and the ``before_size``. The new ``value`` is complete, and in Base64. If both values
+begin alike, ``excerpts`` has the part of each in which they first differ.
 """
 
 import asyncio
 from base64 import b64encode
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Container, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import asdict
+from functools import partial
 from hashlib import blake2b
 from typing import Final
 
@@ -21,8 +24,8 @@ from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValue, Permi
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError, decode, encode
 from kvorum.console.clusters import PageCall
-from kvorum.console.pages.deleted import deleted_keys
-from kvorum.console.pages.keys.bulk_write import base64_in, writer_of
+from kvorum.console.pages.deleted import adjoining, deleted_keys, history
+from kvorum.console.pages.keys.bulk_write import base64_in, change_in, writer_of
 from kvorum.console.pages.keys.selection import SelectedKeys
 from kvorum.console.revisions import current_revision, oldest_revision
 from kvorum.diagnosis.key_changes import DELETE, LEASE_GONE, RESET, RESTORE, WRITES, Difference, difference
@@ -32,6 +35,12 @@ from kvorum.diagnosis.scan import scan
 _EXISTS: Final = "exists"
 """The key has another value, and shall not be overwritten."""
 _UNCHANGED: Final = "unchanged"
+_CHANGED_SINCE: Final = "changed_since"
+"""The key has changed after the change that is undone."""
+_LEAD_BYTES: Final = 8
+"""What an excerpt shows before the difference. A column has room for about three times as much."""
+_SPANS: Final = 100_000
+"""Enough for six million renamed keys in a busy store."""
 _BAD_POSITION: Final = "position is not that of an earlier piece"
 _ADVICE: Final = {
     "encoding": "; choose its encoding above",
@@ -142,7 +151,8 @@ async def plan_import(call: PageCall) -> AsyncGenerator[Answer]:
 async def plan_restore(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the preview that restores the keys below ``prefix`` that revisions ``first`` to ``last`` deleted.
 
-    ``selected`` is optional, and narrows the keys. A key gets the value that it had last.
+    ``selected`` is optional, and narrows the keys. A key gets the value that it had last. Without
+    ``selected``, the first message tells of ``adjoining`` deletions.
     """
     client, branch = call.client, call.data("prefix")
     first, last = max(call.revision("first"), 1), call.revision("last")
@@ -152,6 +162,8 @@ async def plan_restore(call: PageCall) -> AsyncGenerator[Answer]:
     if not first <= last <= present:
         raise ConsoleError("invalid", f"the revisions must ascend, and the store's newest is {present}")
     selection = SelectedKeys(call) if "selected" in call else None
+    if selection is None:
+        yield {"adjoining": await adjoining(client, branch, first, last, range(oldest + 1, present + 1))}
     by_revision: defaultdict[int, list[bytes]] = defaultdict(list)
     for key, revision in sorted((await deleted_keys(client, branch, first, last)).items()):
         if selection is None or key in selection:
@@ -188,25 +200,80 @@ async def plan_revert(call: PageCall) -> AsyncGenerator[Answer]:
                 for kv in found:
                     yield kv
 
-    async for batch in _reverted(call, ranges[0].start, read):
+    async for batch in _reverted(call, ranges[0].start, call.revision("revision"), read):
         yield batch
 
 
 async def plan_undo(call: PageCall) -> AsyncGenerator[Answer]:
-    """Do the same for the ``keys`` that a batch has written."""
-    if keys := sorted({one.key() for one in call.objects("keys", limits.BATCH_KEYS)}):
-        async for batch in _reverted(call, keys[0], lambda revision: _find(call.client, keys, revision)):
+    """Yield the preview that undoes a change. Without ``overwrites``, it skips keys that have changed since.
+
+    The change is the ``rows`` of a batch with their ``revision``, or else what the history has for the
+    ``selected`` keys. Its transactions are in ``spans``, from ``bulk_write.py``. A span may also have the
+    writes of others, so a change that has ``only_deletions`` says that.
+    """
+    spans = sorted((one.revision("first"), one.revision("last")) for one in call.objects("spans", _SPANS))
+    if not spans or not spans[0][0]:
+        raise ConsoleError("invalid", "the change has no revisions")
+
+    def is_own(revision: int) -> bool:
+        after = bisect_right(spans, revision, key=lambda span: span[0])
+        return after > 0 and revision <= spans[after - 1][1]
+
+    if "rows" in call:
+        old, left = call.revision("revision"), {}
+        for change in map(change_in, call.objects("rows", limits.BATCH_KEYS)):
+            left[change.key] = None if change.kind == DELETE else _digest(change.value, change.lease)
+            left |= {change.source: None} if change.source else {}
+    else:
+        old, left = spans[0][0] - 1, await _left_in_history(call, spans[0][0], spans[-1][1], is_own)
+
+    def is_spared(key: bytes, now: KeyValue | None) -> bool:
+        is_as_left = left[key] == (now and _digest(now.value, now.lease))
+        return not call.flag("overwrites") and not (is_as_left and (not now or is_own(now.mod_revision)))
+
+    if keys := sorted(left):
+        async for batch in _reverted(call, keys[0], old, partial(_find, call.client, keys), is_spared):
             yield batch
 
 
+def _digest(value: bytes, lease: int) -> bytes:
+    return blake2b(b"%d %b" % (lease, value), digest_size=16).digest()
+
+
+async def _left_in_history(
+    call: PageCall, first: int, last: int, is_own: Callable[[int], bool]
+) -> dict[bytes, bytes | None]:
+    """Return the digest with which a change has left each key, or None for a key that it has deleted."""
+    left: dict[bytes, bytes | None] = {}
+    only_deletions = call.flag("only_deletions")
+    for keys in SelectedKeys(call).ranges:
+        if last > await current_revision(call.client, keys.start):
+            raise ConsoleError("invalid", f"this cluster has no revision {last}")
+        async with history(call.client, keys, first, last, only_deletions=only_deletions) as answers:
+            async for events in answers:
+                for kv in (event.kv for event in events if is_own(event.kv.mod_revision)):
+                    left.setdefault(kv.key, _digest(kv.value, kv.lease) if kv.version else None)
+    return left
+
+
 async def _reverted(
-    call: PageCall, key: bytes, read: Callable[[int], AsyncIterator[KeyValue]]
+    call: PageCall,
+    key: bytes,
+    old: int,
+    read: Callable[[int], AsyncIterator[KeyValue]],
+    is_spared: Callable[[bytes, KeyValue | None], bool] = lambda _key, _now: False,
 ) -> AsyncIterator[Answer]:
-    old, present = call.revision("revision"), await current_revision(call.client, key)
-    pairs = _paired(read(old or present), read(present))
-    changes = ((change, now) async for was, now in pairs if (change := difference(was, now)))
+    present, spared = await current_revision(call.client, key), set[bytes]()
+
+    async def changes() -> AsyncIterator[_Planned]:
+        async for was, now in _paired(read(old or present), read(present)):
+            if change := difference(was, now):
+                if is_spared(change.key, now):
+                    spared.add(change.key)
+                yield change, now
+
     try:
-        async for batch in _batches(call, changes, present):
+        async for batch in _batches(call, changes(), present, spared):
             yield batch
     except CompactedError:
         raise ConsoleError("compacted", f"revision {old} has been compacted") from None
@@ -262,7 +329,9 @@ async def _find(client: AsyncClient, wanted: Sequence[bytes], revision: int) -> 
                     yield kv
 
 
-async def _batches(call: PageCall, changes: AsyncIterator[_Planned], revision: int) -> AsyncIterator[Answer]:
+async def _batches(
+    call: PageCall, changes: AsyncIterator[_Planned], revision: int, spared: Container[bytes] = ()
+) -> AsyncIterator[Answer]:
     """Yield the batches of a preview. As in ``kvorumctl revert``, a key keeps its lease or is left out."""
     writer = writer_of(call, lambda _: None)
 
@@ -285,7 +354,9 @@ async def _batches(call: PageCall, changes: AsyncIterator[_Planned], revision: i
         return {"rows": rows, "revision": revision}
 
     while gathered := await _gather(changes):
-        planned = [change for change, _ in gathered.values()]
+        planned = [
+            one._replace(kind=_CHANGED_SINCE) if one.key in spared else one for one, _ in gathered.values()
+        ]
         living: dict[bytes, Difference] = {}
         for batch in writer.batches(one for one in planned if one.kind in WRITES):
             living |= {one.key: one for one in await writer.with_living_leases(batch)}
@@ -299,11 +370,20 @@ async def _gather(changes: AsyncIterator[_Planned]) -> dict[bytes, tuple[Differe
     """Return the next changes by key. The present values are not kept, because they may be large."""
     gathered, size = {}, 0
     async for change, now in changes:
-        gathered[change.key] = change, _before(now) if now else {}
+        gathered[change.key] = change, (_before(now) | _excerpts(now.value, change.value) if now else {})
         size += change.request_bytes
         if len(gathered) == limits.PLANNED_KEYS or size > limits.PLANNED_BYTES:
             break
     return gathered
+
+
+def _excerpts(old: bytes, new: bytes) -> Answer:
+    same = bisect_left(range(1, min(len(old), len(new)) + 1), True, key=lambda end: old[:end] != new[:end])
+    if old == new or same <= 2 * _LEAD_BYTES:
+        return {}
+    start = same - _LEAD_BYTES
+    start -= next((back for back in range(4) if old[start - back] & 0xC0 != 0x80), 0)  # a whole character
+    return {"excerpts": [value[start : start + limits.PREVIEW_BYTES] for value in (old, new)]}
 
 
 def _before(kv: KeyValue) -> Answer:

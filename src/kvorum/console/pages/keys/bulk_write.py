@@ -39,11 +39,14 @@ async def write_batch(call: PageCall) -> Answer:
 
     The answer has the numbers of keys that were ``written``, and that were ``found`` as they shall be.
     The others are ``skipped``, each with its ``key`` and the reason as its ``kind``. A deletion also has
-    ``is_split`` if it took a transaction for every few keys, and a ``revision`` at which it was complete.
+    ``is_split`` if it took a transaction for every few keys.
+
+    ``spans`` has the ``first`` and ``last`` revision of each transaction. If a deletion had no result, here
+    or in an earlier call (``has_doubt``), its revision is unknown, and its span begins after ``revision``.
     """
     skipped: list[Difference] = []
     writer = writer_of(call, skipped.append)
-    changes = [_change_in(row) for row in call.objects("rows", limits.BATCH_KEYS)]
+    changes = [change_in(row) for row in call.objects("rows", limits.BATCH_KEYS)]
     deletion: Answer = {}
     try:
         is_deletion = "ranges" in call and bool(changes)
@@ -52,7 +55,12 @@ async def write_batch(call: PageCall) -> Answer:
                 await writer.write(batch)
         if is_deletion:
             deletion["is_split"] = not is_whole and writer.written > writer.most_operations
-            deletion["revision"] = await current_revision(call.client, changes[0].key)
+        has_doubt = writer.has_doubt or call.flag("has_doubt")
+        revisions = writer.revisions + (writer.found_at if has_doubt else [])
+        spans = [{"first": one, "last": one} for one in sorted(revisions)]
+        if 0 in revisions or (has_doubt and is_deletion):
+            last = await current_revision(call.client, changes[0].key)
+            spans = [{"first": call.revision("revision") + 1, "last": last}]
     except EtcdError as error:
         if writer.has_doubt or writer.written or writer.found:
             raise ConsoleError("uncertain", error.message) from None
@@ -61,11 +69,13 @@ async def write_batch(call: PageCall) -> Answer:
     return deletion | {
         "written": writer.written + writer.found - found,
         "found": found,
+        "spans": spans,
         "skipped": [{"key": change.key, "kind": change.kind} for change in skipped],
     }
 
 
-def _change_in(row: CallArguments) -> Difference:
+def change_in(row: CallArguments) -> Difference:
+    """Return the change that a row of a preview describes."""
     lease = row.hex_id("lease", signed=True) if "lease" in row else 0
     wanted = row.choice("kind", WRITES), row.key(), base64_in(row, "value"), lease
     source = row.data("source", b""), row.revision("source_revision", 0)
@@ -86,4 +96,6 @@ async def _delete_at_once(call: PageCall, writer: ChangeWriter, count: int) -> b
     if done:
         writer.written = sum(one.deleted for one in done.results if isinstance(one, DeleteResult))
         writer.found = count - writer.written
+        if writer.written:
+            writer.revisions.append(done.revision)
     return bool(done)

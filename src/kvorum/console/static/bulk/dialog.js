@@ -1,10 +1,11 @@
 // The dialog for a change to many keys: the preview, the transactions one by one, and the report.
 
-import { call, callOnce, failure, stream } from "../lib/api.js";
+import { call, CallError, callOnce, failure, stream } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { button, checkbox, errorBox, fill, h, onFirstClick, warning } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
 import { recordDeletion } from "./deletions.js";
+import { Footprint, parseFootprint } from "./footprint.js";
 import { load, Plan } from "./plan.js";
 
 /** A batch is valid, so "invalid" is the error page of a proxy. */
@@ -34,6 +35,7 @@ export class ChangeDialog {
   #reading = new AbortController();
   /** What the answered transactions have done. Null before the first one is sent. */
   #done = null;
+  #footprint = new Footprint();
   #isWriting = false;
   #shallStop = false;
   #inputs = h("fieldset", { class: "stack", oninput: () => this.#ask() });
@@ -108,7 +110,7 @@ export class ChangeDialog {
   async #preview() {
     this.#reading.abort();
     const { signal } = (this.#reading = new AbortController());
-    const plan = new Plan();
+    const [plan, notes] = [new Plan(), []];
     fill(this.#content);
     this.#show(
       [h("p", { class: "hint" }, texts.reading), h("progress", { "aria-label": texts.preview })],
@@ -117,19 +119,20 @@ export class ChangeDialog {
     try {
       const limits = await call("request_limits", {}, signal);
       for await (const message of this.#change.read(limits, signal)) {
+        if (message.adjoining) notes.push(texts.mayBePart(message.adjoining));
         await plan.add(message);
         signal.throwIfAborted();
         fill(this.#content, plan.totals());
       }
-      if (!signal.aborted) this.#offer(plan, limits);
+      if (!signal.aborted) this.#offer(plan, limits, [...notes, ...(this.#change.notes?.() ?? [])]);
     } catch (error) {
       if (failure(error) && !signal.aborted) this.#ask(problemBox(error));
     }
   }
 
-  #offer(plan, limits) {
+  #offer(plan, limits, notes) {
     [this.#plan, this.#limits] = [plan, limits];
-    fill(this.#content, this.#change.notes?.().map(warning), plan.totals(), plan.list());
+    fill(this.#content, notes.map(warning), plan.totals(), plan.list());
     if (!plan.keys) return this.#show(h("p", {}, texts.nothingToDo), texts.close);
     const count = plan.batches.length;
     const isDeletion = this.#change.kind === "delete";
@@ -175,11 +178,11 @@ export class ChangeDialog {
     const { batches } = this.#plan;
     const batch = await load(batches[done.batches]);
     const fields = { ...this.#limits, ...batch };
-    fields.rows = batch.rows.map((row) => ({ ...row, before: undefined }));
+    fields.rows = batch.rows.map(withoutOldValue);
     let answer;
     for (let attempt = 1; !answer; attempt++) {
       try {
-        answer = await callOnce("write_batch", fields);
+        answer = await callOnce("write_batch", { ...fields, has_doubt: Boolean(done.hasDoubt) });
       } catch (error) {
         done.hasDoubt ||= UNCERTAIN.includes(error.kind);
         const mayPass = [...UNCERTAIN, "unavailable"].includes(error.kind);
@@ -193,23 +196,26 @@ export class ChangeDialog {
     for (const { key } of rows) done.left.add(key);
     done.keys += answer.written;
     done[done.hasDoubt ? "keys" : "found"] += answer.found;
-    done.revision ??= batch.revision;
     done.isSplit ||= answer.is_split;
-    const mayHaveParts = done.isSplit || done.hasDoubt || batches.length > 1;
     done.hasDoubt = false;
-    if (!answer.revision || !mayHaveParts) return;
-    done.deletion = { first: done.revision + 1, last: answer.revision, selected: this.#change.selected };
+    batches[done.batches].spans = answer.spans;
+    const written = batch.rows.filter(({ key }) => !reasons.has(key));
+    this.#footprint.add(written, answer.spans);
+    const [{ spans }, { selected }] = [this.#footprint, this.#change];
+    if (!selected || !spans.length) return;
+    done.deletion = { first: spans[0].first, last: spans.at(-1).last, selected };
     recordDeletion(done.deletion);
   }
 
   #report(error) {
     const [{ batches, keys }, done] = [this.#plan, this.#done];
+    const later = h("a", { href: this.#footprint.address, target: "_blank" }, texts.undoLink);
     const lines = [
       h("h3", {}, texts.progress(this.#words.done, done.keys, keys)),
       done.found > 0 && h("p", {}, texts.doneByOthers(done.found)),
       done.isSplit && warning(texts.wasSplit),
-      done.deletion && h("p", {}, texts.deletedIn(done.deletion)),
-      done.keys > 0 && h("p", { class: "hint" }, texts.howToUndo(done.revision)),
+      done.deletion?.first < done.deletion?.last && h("p", {}, texts.deletedIn(done.deletion)),
+      done.keys > 0 && !done.hasDoubt && h("p", { class: "hint" }, texts.howToUndo(later)),
     ];
     const skipped = [...done.skipped.totals(), ...done.skipped.list()];
     const unsent = done.batches + Number(Boolean(done.hasDoubt));
@@ -238,18 +244,37 @@ export class ChangeDialog {
     this.#show([...lines, ...parts, ...skipped, problem], texts.close, [undo, next]);
   }
 
-  /** Offer to make the keys of the first batches as they were in the preview. The report stays open. */
+  /** Offer to undo the first batches. This report is then no longer true, so the new one replaces it. */
   #undo(count) {
     const [batches, { left }] = [this.#plan.batches.slice(0, count), this.#done];
-    restoreDialog("undo", [], async function* (fields, signal) {
+    async function* read(fields, signal) {
       for (const batch of batches) {
         const { rows, revision } = await load(batch);
-        const written = rows.filter(({ key }) => !left.has(key));
-        const keys = written.flatMap(({ key, source }) => (source ? [{ key }, { key: source }] : { key }));
-        yield* stream("plan_undo", { ...fields, keys, revision }, signal);
+        const written = rows.filter(({ key }) => !left.has(key)).map(withoutOldValue);
+        // A batch without an answer may be in any later revision.
+        const { spans = [{ first: revision + 1, last: Number.MAX_SAFE_INTEGER }] } = batch;
+        if (spans.length) yield* stream("plan_undo", { ...fields, rows: written, revision, spans }, signal);
       }
-    });
+    }
+    undoDialog(read, () => this.#close());
   }
+}
+
+const withoutOldValue = (row) => ({ ...row, before: undefined, excerpts: undefined });
+
+function undoDialog(read, ondone) {
+  const overwrites = h("input", { type: "checkbox" });
+  const readChosen = (fields, signal) => read({ ...fields, overwrites: overwrites.checked }, signal);
+  restoreDialog("undo", [checkbox(texts.revertsChanged, overwrites)], readChosen, ondone);
+}
+
+/** Offer to undo the change that the address of a `Footprint` describes. */
+export function undoEarlierChange(part) {
+  undoDialog((fields, signal) => {
+    const footprint = parseFootprint(part);
+    if (!footprint) throw new CallError("invalid", texts.damagedLink);
+    return stream("plan_undo", { ...fields, ...footprint }, signal);
+  });
 }
 
 /** Open the dialog for a change that brings back old keys, which may have had leases. */

@@ -17,7 +17,7 @@ import {
 import { pager } from "../lib/lists.js";
 import { texts } from "../texts/bulk.js";
 import { diffView } from "../values/diff-view.js";
-import { previewOf } from "../values/preview.js";
+import { excerptOf, previewOf } from "../values/preview.js";
 
 const PAGE_ROWS = 50;
 /** The part of a new value that a row shows: PREVIEW_BYTES of limits.py, in Base64. */
@@ -27,10 +27,11 @@ const WRITES = ["restore", "reset", "delete"];
 const sizeOf = (base64) => (base64.length / 4) * 3 - base64.slice(-2).split("=").length + 1;
 
 /** Return the keys of `texts.keyGroups` to which a row belongs. */
-function groupsOf({ kind, lease, before_lease, is_permanent, is_large }) {
+function groupsOf({ kind, lease, before_lease, is_permanent, is_large, source }) {
   if (!WRITES.includes(kind)) return [kind];
   return [
     kind,
+    source && "original",
     lease && "keeps_lease",
     before_lease && before_lease !== lease && (kind === "delete" ? "leased" : "loses_lease"),
     is_permanent && "permanent",
@@ -137,9 +138,10 @@ function textOf(blob) {
 }
 
 function drawRow(row) {
-  const { kind, key, source, before, before_size, value } = row;
-  const cell = (bytes, size) => {
-    const text = size === undefined ? h("em", {}, texts.noKey) : previewOf(bytes, size);
+  const { kind, key, source, before, before_size, value, excerpts = [] } = row;
+  const cell = (bytes, size, excerpt) => {
+    const preview = () => (excerpt ? excerptOf(excerpt, bytes, size) : previewOf(bytes, size));
+    const text = size === undefined ? h("em", {}, texts.noKey) : preview();
     return h("td", { class: "code one-line" }, size === 0 ? h("em", {}, texts.emptyValue) : text);
   };
   const compare = async ({ target }) => {
@@ -154,8 +156,8 @@ function drawRow(row) {
     "tr",
     {},
     h("td", { class: "code" }, source && `${showShortKey(source)} → `, showShortKey(key)),
-    cell(before, before_size),
-    value === undefined ? cell() : cell(atob(value.slice(0, PREVIEW_CHARACTERS)), sizeOf(value)),
+    cell(before, before_size, excerpts[0]),
+    value === undefined ? cell() : cell(atob(value.slice(0, PREVIEW_CHARACTERS)), sizeOf(value), excerpts[1]),
     h("td", {}, texts.rowKinds[kind]),
     h("td", {}, button(texts.compare, compare, { "aria-pressed": "false" })),
   );

@@ -1,6 +1,8 @@
 // The page of deleted keys (deleted.py).
 
 import { restoreDeletion } from "../bulk/actions.js";
+import { recordedDeletion } from "../bulk/deletions.js";
+import { bulkWrites, undoEarlierChange } from "../bulk/dialog.js";
 import { call, CallError, failure } from "../lib/api.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
@@ -20,7 +22,7 @@ import {
 } from "../lib/dom.js";
 import { queryForm, Results, revisionIn, revisionInput } from "../lib/query.js";
 import { revisionTime } from "../lib/revision-time.js";
-import { link } from "../lib/router.js";
+import { link, navigate } from "../lib/router.js";
 import { mayWrite } from "../lib/permissions.js";
 import { texts } from "../texts/deleted.js";
 import { diffView } from "../values/diff-view.js";
@@ -49,7 +51,11 @@ export default class DeletedPage extends Component {
     fill(this, pageHeading(texts.pages.deleted, texts.about), form, this.#results);
   }
 
-  show({ prefix, until }) {
+  show({ prefix, until, undo }) {
+    if (undo) {
+      navigate({ undo: "" }, { replace: true });
+      return undoEarlierChange(undo);
+    }
     this.#prefix.value = showKey(prefix);
     this.#until.value = revisionIn(until) || "";
     fill(this.#results, new DeletedKeys(prefix, revisionIn(until), this.#about));
@@ -79,6 +85,13 @@ class DeletedKeys extends Results {
     [this.#prefix, this.#next, this.#about] = [prefix, until, about];
   }
 
+  start() {
+    super.start();
+    const listAgain = () =>
+      this.replaceWith(new DeletedKeys(this.#prefix, this.#until ?? this.#next, this.#about));
+    bulkWrites.addEventListener("end", listAgain, { signal: this.signal });
+  }
+
   request() {
     return ["deleted", { prefix: this.#prefix, until: this.#next }];
   }
@@ -89,13 +102,16 @@ class DeletedKeys extends Results {
     const { revision, count, rows } = deletion;
     this.#count += count;
     if (count > 1) {
-      const listAgain = () => this.replaceWith(new DeletedKeys(this.#prefix, this.#until, this.#about));
-      const restore = () => restoreDeletion(this.#prefix, rows[0].key, revision, listAgain);
+      const restore = () => restoreDeletion(this.#prefix, rows[0].key, revision);
+      // Only the browser that has made a deletion knows all its parts.
+      const { selected } = recordedDeletion(rows[0].key, revision) ?? {};
+      const isWhole = selected?.every(({ key }) => key.startsWith(this.#prefix));
+      const label = isWhole ? texts.restoreAll : texts.restoreRevision(count);
       const note = h(
         "td",
         { colspan: 3 },
         texts.manyKeys(rows.length, count),
-        rows.every(({ key }) => mayWrite(this.#about, key)) && button(texts.restoreAll, restore),
+        rows.every(({ key }) => mayWrite(this.#about, key)) && button(label, restore),
       );
       this.#rows.append(
         h("tr", { class: "note" }, h("td", { "data-label": texts.revision }, revision), note),

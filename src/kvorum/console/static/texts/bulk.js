@@ -46,12 +46,14 @@ export const texts = {
     delete: "To delete",
     leased: "Of these, with a lease",
     restore: "To create",
+    original: "Originals to delete",
     keeps_lease: "To expire with the lease of the original",
     permanent: "Never to expire, because their lease has ended",
     exists: "Skipped, because they exist",
     unchanged: "Skipped, because they have this value",
     lease_gone: "Skipped, because their lease has ended",
     changed: "Skipped, because they have changed since the preview",
+    changed_since: "Skipped, because they have changed since",
     too_large: "Skipped, because they exceed --max-request-bytes",
   },
   rowKinds: {
@@ -62,6 +64,7 @@ export const texts = {
     unchanged: "Same",
     lease_gone: "No lease",
     changed: "Changed",
+    changed_since: "Skip",
     too_large: "Too large",
   },
   listed: "List",
@@ -71,6 +74,11 @@ export const texts = {
   compare: "Compare",
   hasChanged: "This key has changed since the preview.",
   restoresExpired: "Also restore keys whose lease has ended, never to expire",
+  revertsChanged: "Also revert keys that have changed since, and lose those changes",
+  damagedLink: "the link is incomplete; copy all of it",
+  mayBePart: ({ first, last, count }) =>
+    `This may be only a part of a deletion. The revisions ${first} to ${last} have deleted ${counted(count, "more key")}. ` +
+    "To restore those, too, enter these revisions above.",
   aboutRevert: (revision) =>
     `The selection returns to revision ${revision}. Keys that were created in its branches since then are deleted.`,
   aboutDeletion: (prefix) =>
@@ -95,7 +103,8 @@ export const texts = {
   wasSplit:
     "Keys were changed or created here since the preview. They were spared, so the deletion took several transactions.",
   deletedIn: ({ first, last }) => `The transactions of this deletion are among the revisions ${first} to ${last}.`,
-  howToUndo: (revision) => `To undo this later, show the keys as of revision ${revision}, and restore them.`,
+  undoLink: "this link",
+  howToUndo: (link) => ["To undo this later, keep ", link, ". It works until a compaction removes the old values."],
   parts: { done: "Done", unknown: "Unknown", notDone: "Not done" },
   part: (title, count) => `${title}: ${keys(count)}`,
   advice: {

@@ -19,6 +19,7 @@ export const texts = {
   manyKeys: (shown, count) =>
     `This revision deleted ${counted(count, "key")}${shown < count ? `, of which the list has ${number(shown)}` : ""}. `,
   restoreAll: "Restore the whole deletion…",
+  restoreRevision: (count) => `Restore these ${counted(count, "key")}…`,
   noDeletions: "No deleted keys",
   whyNoDeletions: "This part of the history has no deletion of a key with this prefix.",
   restoreKey: "Restore this key?",

@@ -13,6 +13,12 @@ export function previewOf(bytes, size) {
   return revealHidden(text ?? toHex(bytes)).replace(/\s+/g, " ");
 }
 
+/** Return the line for an `excerpt` from the middle of a value that begins with `bytes`. */
+export function excerptOf(excerpt, bytes, size) {
+  if (encryption(bytes) || isSecret(bytes) || kubernetesTitle(bytes)) return previewOf(bytes, size);
+  return `…${previewOf(excerpt, toText(excerpt) === null ? size : 0)}`;
+}
+
 /** Return a line for a version. For a Kubernetes object, it says what differs from the `former` one. */
 export function versionLine(version, former) {
   const decoded = (one) => one?.object && objectOf(one.object);
