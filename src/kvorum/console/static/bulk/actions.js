@@ -20,7 +20,7 @@ export function revertKeys(selected, revision) {
 }
 
 /** Restore all keys below a prefix of the deletion that has removed a key in a revision. */
-export function restoreDeletion(prefix, key, revision, ondone) {
+export function restoreDeletion(prefix, key, revision) {
   const known = recordedDeletion(key, revision) ?? { first: revision, last: revision };
   const [first, last] = [revisionInput(""), revisionInput("")];
   [first.value, last.value, first.required, last.required] = [known.first, known.last, true, true];
@@ -37,7 +37,7 @@ export function restoreDeletion(prefix, key, revision, ondone) {
     h("div", { class: "bar" }, field(texts.fromRevision, first), field(texts.toRevision, last)),
     checkbox(texts.overwrites, overwrites),
   ];
-  restoreDialog("restore", inputs, read, ondone);
+  restoreDialog("restore", inputs, read);
 }
 
 /** Copy or rename keys, as `kind` says. The user replaces the branch that has them all. */
