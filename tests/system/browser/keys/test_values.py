@@ -243,6 +243,25 @@ def test_the_difference_shows_what_is_written(
     expect(page.locator("dialog ins")).to_contain_text(added)
 
 
+def test_a_review_hides_no_difference(page: Page, console: Console, client: Client) -> None:
+    filler = "x" * 3000
+    client.put("file", f"old {filler} 1 {filler} old")
+    visit(page, console, "file")
+    press(page, "Edit")
+    editor(page).fill(f"mine {filler} 1 {filler} old")
+    client.put("file", f"old {filler} 2 {filler} theirs")
+    press(page, "Review and save", "Save", "Close")
+    expect(page.get_by_text("Your edit is kept")).to_be_visible()
+    press(page, "Review and save")
+    for part in ("old x", "x 2 x", "x theirs", "unchanged characters"):
+        expect(page.locator("dialog del")).to_contain_text(part)
+    for text in (f"{filler.upper()} middle {filler.upper()}", "a\n" * 300 + "middle"):
+        press(page, "Cancel")
+        editor(page).fill(text)
+        press(page, "Review and save", "Show all changes")
+        expect(page.locator("dialog ins").last).to_contain_text("middle")
+
+
 @pytest.mark.parametrize("line", ["a" + "\u0301" * 99_000, "a\u0780" * 50_000], ids=["accents", "directions"])
 def test_a_long_line_does_not_freeze_the_page(
     line: str, page: Page, console: Console, client: Client

@@ -32,7 +32,10 @@ export const texts = {
   omitted: (count) => `[${counted(count, "character")}]`,
   comparedAsJson: "Shown as indented JSON. Spaces and line breaks outside strings are not compared.",
   comparedAsObjects: "Shown as decoded Kubernetes objects. Fields that are not set are left out.",
-  diffIsCut: "The rest of the difference is too long to show.",
+  unchangedCharacters: (count) => `[${counted(count, "unchanged character")}]`,
+  diffIsCut: "and more changes",
+  hasHiddenChanges: "The difference is long, so some changes are not shown. ",
+  showAllChanges: "Show all changes",
 
   // The editors
   newKey: "New key",

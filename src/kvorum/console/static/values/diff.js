@@ -4,12 +4,12 @@
 const MAX_CHANGES = 1000;
 
 /** Return pairs of a mark and a line. The mark is "-" (only in `before`), "+" (only in `after`) or " ". */
-export function diffLines(before, after) {
+export function diffLines(before, after, maxChanges = MAX_CHANGES) {
   const [head, tail] = commonEnds(before, after);
   const [removed, added] = [before, after].map((lines) => lines.slice(head, lines.length - tail));
   return [
     ...marked(" ", before.slice(0, head)),
-    ...(shortestEdit(removed, added) ?? [...marked("-", removed), ...marked("+", added)]),
+    ...(shortestEdit(removed, added, Math.min(maxChanges, MAX_CHANGES)) ?? [...marked("-", removed), ...marked("+", added)]),
     ...marked(" ", before.slice(before.length - tail)),
   ];
 }
@@ -28,7 +28,7 @@ function marked(mark, lines) {
 }
 
 /** Return the marked lines with the fewest changes, or null if there are too many. */
-function shortestEdit(before, after) {
+function shortestEdit(before, after, maxChanges) {
   // A path has used `x` lines of `before` and `y` lines of `after`. Its last change has `mark`, and equal
   // lines follow from `equalFrom` on. For each number of changes, the longest path for each x - y is kept.
   const extend = (previous, mark, x, y) => {
@@ -37,7 +37,7 @@ function shortestEdit(before, after) {
     return { previous, mark, equalFrom, x, y };
   };
   let paths = [extend(null, "", 0, 0)];
-  for (let changes = 1; changes <= MAX_CHANGES; changes++) {
+  for (let changes = 1; changes <= maxChanges; changes++) {
     const whole = paths.find(({ x, y }) => x === before.length && y === after.length);
     if (whole) return linesOf(whole, before, after);
     paths = [...paths, null].map((adding, at, shorter) => {
