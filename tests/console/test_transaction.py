@@ -83,6 +83,14 @@ def test_the_code_does_the_same_as_the_console(
     assert client.count(EVERYTHING) == 0
 
 
+@pytest.mark.parametrize("way", ["console", "etcdctl", "python"])
+def test_a_key_that_is_created_has_no_lease_to_keep(way: str, console: Console, client: Client) -> None:
+    put = {"action": "put", "key": "new", "value": "", "keeps_lease": True}
+    missing = {"target": "version", "key": "new", "relation": "=", "number": "0"}
+    run(way, EMPTY | {"when": [missing] if way == "etcdctl" else [], "then": [put]}, console)
+    assert client.count("new") == 1
+
+
 def test_the_results_are_bounded(console: Console, client: Client, lease: int) -> None:
     *_, read, many, one = console.call("transaction", **prepare(client, lease))["results"]
     assert (read["count"], many, one) == (6, {"deleted": 2}, {"deleted": 1})

@@ -6,11 +6,11 @@
 import operator
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, Literal, final
 
 from kvorum.base.golang import MAX_INT64
-from kvorum.client import Delete, DeleteResult, EtcdError, Get, KeyValues, Operation, Put, prefix
+from kvorum.client import Delete, DeleteResult, EtcdError, Get, KeyValues, Operation, Put, Txn, exists, prefix
 from kvorum.client.keys import intended
 from kvorum.client.operations import Comparison, Subject
 from kvorum.console import limits
@@ -20,7 +20,7 @@ from kvorum.console.pages.keys.tree import previewed
 
 type _Target = Literal["value", "version", "create_revision", "mod_revision", "lease"]
 _TARGETS: Final[tuple[_Target, ...]] = ("value", "version", "create_revision", "mod_revision", "lease")
-_RELATIONS: Final[dict[str, Callable[[Any, Any], Comparison]]] = {
+_RELATIONS: Final[dict[str, Callable[[Any, Any], Any]]] = {
     "=": operator.eq,
     "!=": operator.ne,
     "<": operator.lt,
@@ -44,7 +44,17 @@ class DraftComparison:
     def comparison(self) -> Comparison:
         """Return it for the client."""
         subject = Subject[bytes | int](prefix(self.key) if self.is_prefix else self.key, self.target)
-        return _RELATIONS[self.relation](subject, self.operand)
+        comparison: Comparison = _RELATIONS[self.relation](subject, self.operand)
+        return comparison
+
+    def proves_existence(self, key: bytes, outcome: bool) -> bool | None:
+        """Return whether a key exists if this comparison has an outcome, or None if that does not follow."""
+        if self.is_prefix or self.key != key:
+            return None
+        if outcome != (self.target != "value" and _RELATIONS[self.relation](0, self.operand)):
+            return True  # a missing key has the other outcome
+        tests_zero = self.target not in ("value", "lease") and self.operand == 0 and self.relation != "<"
+        return False if tests_zero else None
 
 
 @final
@@ -59,11 +69,14 @@ class DraftStep:
     value: bytes = b""
     lease: int = 0
     keeps_lease: bool = False
+    may_create: bool = False
+    """Whether a key whose lease is kept may be missing. A member refuses such a put, so it is nested."""
 
     def operation(self) -> Operation:
         """Return it for the client."""
         if self.action == "put":
-            return Put(self.key, self.value, self.lease, keep_lease=self.keeps_lease)
+            put = Put(self.key, self.value, self.lease, keep_lease=self.keeps_lease)
+            return Txn([exists(self.key)], [put], [Put(self.key, self.value)]) if self.may_create else put
         keys = prefix(self.key) if self.is_prefix else self.key
         return Get(keys, self.limit) if self.action == "get" else Delete(intended(keys))
 
@@ -74,12 +87,24 @@ class Draft:
 
     def __init__(self, call: CallArguments) -> None:
         self.when: Final = [_comparison(row) for row in call.objects("when", limits.TRANSACTION_ROWS)]
-        self.then: Final = [_step(row) for row in call.objects("then", limits.TRANSACTION_ROWS)]
-        self.otherwise: Final = [_step(row) for row in call.objects("otherwise", limits.TRANSACTION_ROWS)]
+        self.then: Final = self._steps(call, "then")
+        self.otherwise: Final = self._steps(call, "otherwise")
         parts = [part for one in self.when for part in (one.key, one.operand) if isinstance(part, bytes)]
         parts += (part for step in self.then + self.otherwise for part in (step.key, step.value))
         if sum(map(len, parts)) > limits.TRANSACTION_BYTES:
             raise ConsoleError("invalid", f"the keys and values exceed {limits.TRANSACTION_BYTES} bytes")
+
+    def _steps(self, call: CallArguments, branch: str) -> list[DraftStep]:
+        steps = [_step(row) for row in call.objects(branch, limits.TRANSACTION_ROWS)]
+        return [self._keeping_lease(step, branch == "then") if step.keeps_lease else step for step in steps]
+
+    def _keeping_lease(self, step: DraftStep, outcome: bool) -> DraftStep:
+        """Return the simplest put that keeps the lease, given what the comparisons say about its key."""
+        known = self.when if outcome or len(self.when) == 1 else []  # of several, any one may be false
+        proofs = {one.proves_existence(step.key, outcome) for one in known}
+        if False in proofs:
+            return replace(step, keeps_lease=False)
+        return replace(step, may_create=True not in proofs)
 
 
 def _comparison(row: CallArguments) -> DraftComparison:

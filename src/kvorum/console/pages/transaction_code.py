@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from kvorum.console.calls import Answer
@@ -88,6 +89,7 @@ async def write_code(call: PageCall) -> Answer:
     return {
         "etcdctl": _etcdctl(draft, shell),
         "needs_kvorumctl": _needs_kvorumctl(draft),
+        "etcdctl_cannot_create": any(step.may_create for step in draft.then + draft.otherwise),
         "python": _python(draft, flags),
         "go": _go(draft, flags),
     }
@@ -143,7 +145,7 @@ def _python(draft: Draft, flags: Mapping[str, str]) -> str:
         "then": [*map(_python_step, draft.then)],
         "otherwise": [*map(_python_step, draft.otherwise)],
     }
-    names = {"Client"}
+    names = {"Client"} | {"Put" for step in draft.then + draft.otherwise if step.may_create}
     arguments = ""
     for name, lines in blocks.items():
         for line in lines:
@@ -183,7 +185,15 @@ def _python_keys(step: DraftStep) -> str:
     return _python_text(step.key, is_prefix=step.is_prefix)
 
 
+def _alternatives(step: DraftStep) -> tuple[DraftStep, DraftStep]:
+    """Return the put for a key that exists, and the put for a missing one."""
+    return replace(step, may_create=False), replace(step, may_create=False, keeps_lease=False)
+
+
 def _python_step(step: DraftStep) -> str:
+    if step.may_create:
+        keep, create = map(_python_step, _alternatives(step))
+        return f"Txn([exists({_python_text(step.key)})], [{keep}], [{create}])"
     arguments = _present(
         (True, _python_keys(step)),
         (step.action == "put", _python_text(step.value)),
@@ -229,6 +239,10 @@ def _go_comparison(one: DraftComparison) -> str:
 
 
 def _go_step(step: DraftStep) -> str:
+    if step.may_create:
+        exists = _go_comparison(DraftComparison("version", step.key, False, ">", 0))
+        keep, create = (f"[]clientv3.Op{{{_go_step(one)}}}" for one in _alternatives(step))
+        return f"clientv3.OpTxn([]clientv3.Cmp{{{exists}}}, {keep}, {create})"
     arguments = _present(
         (True, _quoted(step.key)),
         (step.action == "put", _quoted(step.value)),

@@ -79,6 +79,21 @@ def test_both_branches_run_and_show_their_results(page: Page, console: Console, 
         assert [(kv.value, kv.lease) for kv in client.range(EVERYTHING)] == [(b"\0\xfe", lease.id)]
 
 
+def test_a_put_keeps_the_lease_by_default(page: Page, console: Console, client: Client) -> None:
+    visit(page, console)
+    open_page(page, "Transaction")
+    with client.lease(600) as lease:
+        for key in ("compared", "other"):
+            client.put(key, "old", lease=lease.id)
+        fill_row(page, "If 1", key="compared", value="old")
+        for number, key in enumerate(("compared", "other", "missing"), 1):
+            fill_row(page, f"Then {number}", key=key, value="new")
+        press(page, "Review and run", "Run")
+        expect(page.locator(".result .badge")).to_have_text(["Then has run", *["written"] * 3])
+        stored = [(kv.value, kv.lease) for kv in client.range(EVERYTHING)]
+        assert stored == [(b"new", lease.id), (b"new", 0), (b"new", lease.id)]
+
+
 def test_a_run_without_an_answer_cannot_be_repeated(page: Page, console: Console, client: Client) -> None:
     def lose_answer(route: Route) -> None:
         route.fetch()

@@ -127,6 +127,7 @@ function codeView(answer, code) {
   const attributes = { class: "value", tabindex: 0, role: "group", "aria-label": texts.code };
   return [
     answer.needs_kvorumctl && code === answer.etcdctl && hint(texts.noLeaseInEtcdctl),
+    answer.etcdctl_cannot_create && code === answer.etcdctl && hint(texts.noCreationInEtcdctl),
     h("pre", attributes, plain(code.slice(0, SHOWN_CHARACTERS)), omitted),
   ];
 }
