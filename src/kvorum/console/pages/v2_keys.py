@@ -4,12 +4,16 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator
 from datetime import datetime
+from typing import Final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.pages.v2_client import FoundNode, V2Key
+
+_LAST_SECONDS: Final = 2
+"""A directory with at most this TTL may expire between its check and a write."""
 
 
 async def follow(call: PageCall) -> AsyncGenerator[Answer]:
@@ -105,7 +109,8 @@ def _described(node: Answer, value_bytes: int) -> Answer:
 async def put(call: PageCall) -> Answer:
     """Replace the key that has the index ``modified``. With 0, create a key or a directory.
 
-    With ``expiration``, which is "" for none, replace the TTL of the directory that has it.
+    With ``expiration``, which is "" for none, replace the TTL of the directory that has it. ``keeps_ttl``
+    leaves the expiry of a key as it is. A new node needs its ``directory``, which ends with ``expiring``.
     """
     key, modified = V2Key(call), call.revision("modified")
     _check_text("key", call.key())
@@ -117,11 +122,40 @@ async def put(call: PageCall) -> Answer:
         )
     if "ttl" in call:
         fields["ttl"] = call.number("ttl", 1, limits.V2_TTL_SECONDS)
+    if call.flag("keeps_ttl"):
+        fields |= _remaining_ttl((await key.read(quorum=True)).node)
     if "expiration" in call:
         await _check_directory(key, call)
         fields["prevExist"] = "true"
+    for name in ("directory", "expiring"):
+        if name in call:
+            await _check_parent(key.at(call.data(name)), expires=name == "expiring")
     await key.write("PUT", fields)
     return {}
+
+
+def _remaining_ttl(node: Answer | None) -> Answer:
+    """Return the field with which a write keeps the expiry. The API takes only whole seconds from now."""
+    if not node or "expiration" not in node:
+        return {}
+    # The member rounds up, so each edit would add time. This clock only decides the rounding.
+    left = datetime.fromisoformat(node["expiration"]).timestamp() - time.time()
+    ttl = node.get("ttl", 0)
+    return {"ttl": max(ttl - (left < ttl - 0.5), 1)}
+
+
+async def _check_parent(directory: V2Key, *, expires: bool) -> None:
+    """Refuse a directory that may be gone at the write, because the API would create it without a TTL."""
+    try:
+        node = (await directory.read(quorum=True)).node
+    except ConsoleError as error:
+        if error.answer["error"] == "denied":
+            return  # a user may have a permission for only one key
+        raise
+    if not node or ("expiration" in node and node.get("ttl", 0) <= _LAST_SECONDS):
+        raise ConsoleError("outdated", "the directory has expired, is about to expire, or was deleted")
+    if expires and "expiration" not in node:
+        raise ConsoleError("outdated", "the directory no longer has a TTL")
 
 
 def _check_text(name: str, data: bytes) -> None:
@@ -169,10 +203,11 @@ async def find_outcome(call: PageCall) -> Answer:
     if _is_as_shown(node, call):
         return {"outcome": "open"}
     found = _described(node, limits.HTTP_BYTES)
-    has_ttl = found["ttl"] is None
+    has_ttl = (found["ttl"] is not None) == call.flag("keeps_ttl")
     if "ttl" in call:
         ttl = call.number("ttl", 1, limits.V2_TTL_SECONDS)
-        has_ttl = not has_ttl and ttl - call.number("seconds", 0, MAX_INT64) - 1 <= found["ttl"] <= ttl
+        least = ttl - call.number("seconds", 0, MAX_INT64) - 1
+        has_ttl = found["ttl"] is not None and least <= found["ttl"] <= ttl
     wanted = (call.flag("is_directory"), call.data("value") if "value" in call else None)
     is_written = has_ttl and (found["is_directory"], found["value"]) == wanted
     return {"outcome": "written" if is_written else "unknown"}

@@ -1,10 +1,13 @@
 """The page of v2 keys."""
 
+from datetime import datetime
+
 from playwright.sync_api import Page
 
 from tests.support.clients.console import Console, ServedConsole, console_of
 from tests.support.clients.v2_keys import enable_v2_users, v2_get, v2_set
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 from tests.system.browser.steps import (
     check_layout,
     editor,
@@ -75,6 +78,39 @@ def test_an_edit_survives_a_conflict_and_keeps_line_ends_and_ttl(
     expect(value(page)).to_contain_text("mine")
     saved = v2_get(member, "/edited")
     assert (saved["value"], saved["ttl"] > 600) == ("a\r\nmine", True)
+
+
+def test_an_edit_of_the_value_keeps_the_expiry(page: Page, console: Console, member: Member) -> None:
+    def expiry() -> float:
+        return datetime.fromisoformat(v2_get(member, "/timed")["expiration"]).timestamp()
+
+    v2_set(member, "/timed", value="old", ttl=900)
+    before = expiry()
+    open_path(page, "/timed", console)
+    press(page, "Edit")
+    editor(page).fill("new")
+    press(page, "Review and save")
+    expect(page.locator("dialog")).to_contain_text("It keeps its expiry")
+    wait_until(lambda: v2_get(member, "/timed")["ttl"] < 898, "a shorter TTL")
+    press(page, "Save")
+    expect(value(page)).to_have_text("new")
+    assert abs(expiry() - before) < 1.5
+
+
+def test_a_new_key_does_not_bring_its_directory_back(page: Page, console: Console, member: Member) -> None:
+    v2_set(member, "/ending", dir="true", ttl=900)
+    open_path(page, "/ending", console)
+    press(page, "New key")
+    page.get_by_label("Name", exact=True).fill("late")
+    press(page, "Review and save")
+    v2_set(member, "/ending", dir="true", ttl=1, prevExist="true")
+    press(page, "Save")
+    expect(page.locator("dialog")).to_contain_text("the directory has expired")
+    press(page, "Close")
+    expect(page.get_by_text("The directory has expired or been deleted")).to_be_visible()
+    press(page, "Review and save")
+    expect(page.get_by_text("Nothing was saved")).to_be_visible()
+    assert v2_get(member, "/ending") is None
 
 
 def test_control_characters_are_edited_in_hexadecimal(page: Page, console: Console, member: Member) -> None:

@@ -53,6 +53,9 @@ export const texts = {
     `It is in ${path}, which expires at ${moment(Date.parse(time))} with all entries.`,
   outdatedEdit: "This has changed since the editor was opened. The fields below do not show that.",
   goneMeanwhile: "This has expired or been deleted since the editor was opened.",
+  directoryIsGone: "The directory has expired or been deleted since the editor was opened.",
+  needsDirectory: "Nothing was saved, because that would bring the directory back without a TTL. Create it first.",
+  sameExpiry: (time) => `It keeps its expiry, at ${moment(Date.parse(time))}.`,
   isSaved: "The value is saved.",
   createTitle: "Create this directory?",
   expiry: (ttl) =>

@@ -26,6 +26,7 @@ export class NodeEditor extends HTMLElement {
   #onclose;
   #name = codeInput({ required: true });
   #ttl = h("input", { type: "number", min: 1, max: 2 ** 31 - 1, placeholder: texts.noOwnTtl });
+  #isTtlTyped = false;
   #input = new ValueInput({ rows: 10 });
   #news = h("div", { role: "status" });
   #problem = h("div");
@@ -36,6 +37,7 @@ export class NodeEditor extends HTMLElement {
     [this.#kind, this.#path] = [kind, path];
     this.#opened = this.#base = this.#isNew ? null : node;
     if (this.#base?.expiration) this.#ttl.defaultValue = Math.max(node.ttl, 1);
+    this.#ttl.addEventListener("input", () => (this.#isTtlTyped = true));
     this.#input.show(this.#base?.value ?? "");
     const onsubmit = () => this.#review();
     const parts = [
@@ -69,6 +71,7 @@ export class NodeEditor extends HTMLElement {
   attach(message, onclose) {
     [this.#latest, this.#onclose] = [message, onclose];
     const [now, opened] = [message.node, this.#opened];
+    if (this.#isNew) return fill(this.#news, !now && h("p", { class: "notice" }, texts.directoryIsGone));
     if (!opened || (now?.modified === opened.modified && now.expiration === opened.expiration)) return;
     if (this.#isDirectory || now?.value !== this.#reviewed)
       return fill(this.#news, h("p", { class: "notice" }, now ? texts.outdatedEdit : texts.goneMeanwhile));
@@ -84,17 +87,22 @@ export class NodeEditor extends HTMLElement {
   async #review() {
     const [isNew, isDirectory, { value }] = [this.#isNew, this.#isDirectory, this.#input];
     if (value === null) return fill(this.#problem, warning(texts.invalidHex));
+    if (isNew && !this.#latest.node) return fill(this.#problem, warning(texts.needsDirectory));
     if (this.#hadConflict && !isNew) this.#base = this.#latest.node;
     const base = this.#base;
     const key = isNew ? directoryPath(this.#path) + parseKey(this.#name.value) : this.#path;
-    const ttl = this.#ttl.valueAsNumber || null;
-    const fields = { key, value, ttl, is_directory: isDirectory, modified: base?.modified ?? 0 };
+    const keeps_ttl = !isDirectory && !this.#isTtlTyped && Boolean(base?.expiration);
+    const ttl = (!keeps_ttl && this.#ttl.valueAsNumber) || null;
+    const fields = { key, value, ttl, keeps_ttl, is_directory: isDirectory, modified: base?.modified ?? 0 };
     if (isDirectory && base) fields.expiration = base.expiration ?? "";
     const above = isNew ? expiringDirectory(this.#path, this.#latest) : this.#latest.above;
+    const directory = isNew ? directoryPath(this.#path) : parentOf(key);
+    if (!base && directory !== "/") Object.assign(fields, { directory, expiring: above?.path });
+    const expiry = keeps_ttl ? texts.sameExpiry(base.expiration) : texts.expiry(ttl);
     const content = [
       replacementWarning(base),
       !isDirectory && diffView(base?.value ?? null, value),
-      h("p", {}, texts.expiry(ttl), isDirectory && ttl && texts.takesEntries),
+      h("p", {}, expiry, isDirectory && ttl && texts.takesEntries),
       above && h("p", {}, texts.expiresAbove(showShortKey(above.path), above.expiration)),
     ];
     const title = !isDirectory ? texts.saveTitle : base ? texts.ttlTitle : texts.createTitle;
@@ -126,5 +134,9 @@ export async function deleteNode(path, { is_directory, modified, value }) {
     isDanger: true,
     isRepeatable: !is_directory,
   });
-  if (outcome === "written") navigate({ page: "v2", path: path.replace(/[^/]+\/?$/, "") });
+  if (outcome === "written") navigate({ page: "v2", path: parentOf(path) });
+}
+
+function parentOf(path) {
+  return path.replace(/[^/]+\/?$/, "");
 }
