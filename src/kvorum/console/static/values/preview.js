@@ -10,7 +10,7 @@ export function previewOf(bytes, size) {
   if (encryption(bytes)) return texts.encrypted;
   if (isSecret(bytes) && !kubernetesTitle(bytes)) return texts.maskedSecret;
   const text = kubernetesTitle(bytes) ?? toText(bytes.length < size ? withoutSplitEnd(bytes) : bytes);
-  return revealHidden(text ?? toHex(bytes)).replace(/\s+/g, " ");
+  return revealHidden(text ?? toHex(bytes)).replace(/[ \t\n\r]+/g, " ");
 }
 
 /** Return a line for a version. For a Kubernetes object, it says what differs from the `former` one. */
@@ -18,5 +18,5 @@ export function versionLine(version, former) {
   const decoded = (one) => one?.object && objectOf(one.object);
   const [object, old] = [version, former].map(decoded);
   if (!object) return previewOf(version.preview, version.size);
-  return revealHidden(old ? changeSummary(old, object) : titleOf(object)).replace(/\s+/g, " ");
+  return revealHidden(old ? changeSummary(old, object) : titleOf(object)).replace(/[ \t\n\r]+/g, " ");
 }
