@@ -1,7 +1,7 @@
 // The texts of the frame, and those that several pages use. This folder has all texts of the console.
 
 export const number = (value) => value.toLocaleString("en");
-export const counted = (count, word) => `${number(count)} ${word}${count === 1 ? "" : "s"}`;
+export const counted = (count, one, several = `${one}s`) => `${number(count)} ${count === 1 ? one : several}`;
 
 const BYTE_UNITS = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
 

@@ -2,6 +2,9 @@
 
 import { bytes, counted, number, texts as common } from "./common.js";
 
+/** The singular of each kind of data besides keys (features/diagnostics/checkup.py). */
+const ONE_RECORD = { leases: "lease", "users and roles": "user or role", "v2 keys": "v2 key" };
+
 export const texts = {
   ...common,
   needsRoot: "Only a user with the role root can see this.",
@@ -60,7 +63,7 @@ export const texts = {
     (usage.history_bytes ? `, and ${bytes(usage.history_bytes)} of history` : ""),
   otherData: (kinds) =>
     `Besides keys: ${kinds
-      .map(({ kind, records, size_bytes: size }) => `${number(records)} ${kind}${size ? ` (${bytes(size)})` : ""}`)
+      .map(({ kind, records, size_bytes: size }) => `${counted(records, ONE_RECORD[kind] ?? kind, kind)}${size ? ` (${bytes(size)})` : ""}`)
       .join(", ")}.`,
   largestKeys: "Largest keys, with their history",
   mostVersions: "Most versions",

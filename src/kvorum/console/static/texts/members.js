@@ -1,6 +1,6 @@
 // The texts of the page of members.
 
-import { bytes, counted, number, texts as common } from "./common.js";
+import { bytes, counted, texts as common } from "./common.js";
 
 const quorum = (voters) => Math.floor(voters / 2) + 1;
 
@@ -50,7 +50,7 @@ export const texts = {
   committed: "Commit index",
   applied: "Applied index",
   lag: "Lag",
-  entries: (count) => (count ? `${number(count)} ${count === 1 ? "entry" : "entries"}` : "none"),
+  entries: (count) => (count ? counted(count, "entry", "entries") : "none"),
   database: "Database",
   databaseSize: (size, inUse) => `${bytes(size)}\n${bytes(inUse)} in use`,
 

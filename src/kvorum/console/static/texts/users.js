@@ -22,7 +22,7 @@ export const texts = {
     no_roles: "the user has no roles. Grant it one.",
     not_used: "its member lacks --client-cert-auth, so the client needs a user and a password.",
   },
-  unchecked: (count) => `${counted(count, "more certificate")} were not checked.`,
+  unchecked: (count) => `${counted(count, "more certificate was", "more certificates were")} not checked.`,
   unknownCertificates: (members) =>
     `The certificates of the clients of ${members} are not known. Each needs a user with its common name, and a role.`,
   allMembers: "all members",
