@@ -29,6 +29,22 @@ def test_keys_and_hex_are_read_as_they_are_shown(page: Page, console: Console) -
     assert results(page, console, "lib/bytes.js", function, keys) == [[key, key] for key in keys]
 
 
+def test_emoji_and_japanese_spaces_are_shown_as_they_are(page: Page, console: Console) -> None:
+    scotland = "🏴\U000e0067\U000e0062\U000e0073\U000e0063\U000e0074\U000e007f"
+    visible = ["❤\ufe0f", "👩🏽\u200d💻", "👨\u200d👩\u200d👧", "1\ufe0f\u20e3", scotland, "山田\u3000太郎"]
+    hidden = ["a\u200db", "a\ufe0f", "😀\u200d😀", "🏴\U000e0067", "a\xa0b", "❤\ufe0f\ufe0f"]
+    function = "(text) => [m.revealHidden(text) === text, m.showKey(m.fromText(text)) === text]"
+    found = results(page, console, "lib/bytes.js", function, [*visible, *hidden, "end\u3000"])
+    assert found == [[True, True]] * len(visible) + [[False, False]] * len(hidden) + [[True, False]]
+
+
+def test_a_count_of_one_is_singular(page: Page, console: Console) -> None:
+    kinds = [{"kind": kind, "records": 1} for kind in ("leases", "users and roles", "v2 keys")]
+    inputs = [kinds, [kinds[0] | {"records": 2}]]
+    found = results(page, console, "texts/diagnosis.js", "m.texts.otherData", inputs)
+    assert found == ["Besides keys: 1 lease, 1 user or role, 1 v2 key.", "Besides keys: 2 leases."]
+
+
 def test_sizes_are_written_as_by_the_commands(page: Page, console: Console) -> None:
     chance = random.Random(3)
     sizes = [*range(1100), *range(9900, 13_000, 50), *(chance.getrandbits(n % 50) for n in range(2000))]

@@ -5,9 +5,14 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const encoder = new TextEncoder();
 /** One character of UTF-8, or else one byte. */
 const CHARACTER = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^]/g;
-/** Characters that are invisible, look like a space, or change the direction of the text. */
-const MISLEADING = /(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}]/u;
-const MISLEADING_IN_TEXT = new RegExp(`(?![\\t\\n\\r])${MISLEADING.source}`, "gu");
+/** Characters that are invisible, look like a space, or change the direction. U+3000 is visibly wider. */
+const MISLEADING = String.raw`(?![ \u3000])[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}]`;
+/** The joiners, selectors and tags of an emoji are visible in its picture. The lookahead only saves time. */
+const EMOJI = String.raw`(?=\p{Emoji}\p{Emoji_Modifier}?[\u200d\ufe0f\u{e0061}-\u{e007a}])\p{RGI_Emoji}`;
+const MISLEADING_IN_TEXT = new RegExp(String.raw`(${EMOJI})|(?![\t\n\r])${MISLEADING}`, "gv");
+const ESCAPED_IN_KEY = new RegExp(String.raw`(${EMOJI})|${MISLEADING}|\\|^\p{Z}|\p{Z}$`, "gv");
+/** While a key is shown, a lone surrogate from this one on stands for a byte that is not UTF-8. */
+const STRAY_BYTES = 0xdc00;
 const CONTROL = /[\0-\x08\x0b\x0c\x0e-\x1f\x7f]/;
 const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 
@@ -36,18 +41,19 @@ export function toText(bytes) {
 /** Return a text with `<U+202E>` and the like for misleading characters. Tabs and line ends stay. */
 export function revealHidden(text) {
   const code = (character) => character.codePointAt(0).toString(16).toUpperCase().padStart(4, "0");
-  return text.replace(MISLEADING_IN_TEXT, (character) => `<U+${code(character)}>`);
+  return text.replace(MISLEADING_IN_TEXT, (character, emoji) => emoji ?? `<U+${code(character)}>`);
 }
 
 /** Return a key as one line, with `\xNN` for each byte that is not a visible character. */
 export function showKey(bytes) {
-  return bytes.replace(CHARACTER, (character, at) => {
-    if (character === " " && (at === 0 || at === bytes.length - 1)) return "\\x20";
-    if (character === "\\") return "\\\\";
-    const text = character < "\x80" ? character : decode(character);
-    return text === null || MISLEADING.test(text)
-      ? character.replace(/[^]/g, (byte) => `\\x${hex(byte)}`)
-      : text;
+  const stray = (byte) => String.fromCharCode(STRAY_BYTES + byte.charCodeAt(0));
+  const decoded = (one) => (one < "\x80" ? one : (decode(one) ?? one.replace(/[^]/g, stray)));
+  return bytes.replace(CHARACTER, decoded).replace(ESCAPED_IN_KEY, (character, emoji) => {
+    if (emoji || character === "\\") return emoji ?? "\\\\";
+    const own = character.isWellFormed()
+      ? fromText(character)
+      : String.fromCharCode(character.charCodeAt(0) - STRAY_BYTES);
+    return own.replace(/[^]/g, (byte) => `\\x${hex(byte)}`);
   });
 }
 
