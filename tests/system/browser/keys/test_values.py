@@ -243,6 +243,22 @@ def test_the_difference_shows_what_is_written(
     expect(page.locator("dialog ins")).to_contain_text(added)
 
 
+def test_the_tree_marks_a_draft_and_its_branch(page: Page, console: Console, client: Client) -> None:
+    for key in ("app/colour", "app/size"):
+        client.put(key, "old")
+    visit(page, console, "app/colour")
+    press(page, "Edit")
+    editor(page).fill("new")
+    marked = page.locator("key-tree .row:has(.badge) .name")
+    expect(marked).to_have_text(["app/", "colour"])
+    page.evaluate("location.hash = '/search'")
+    expect(page.locator("search-page")).to_be_visible()
+    page.go_back()
+    expect(marked).to_have_text(["app/", "colour"])
+    press(page, "Review and save", "Save")
+    expect(marked).to_have_count(0)
+
+
 def test_a_review_hides_no_difference(page: Page, console: Console, client: Client) -> None:
     filler = "x" * 3000
     client.put("file", f"old {filler} 1 {filler} old")

@@ -229,6 +229,7 @@ export class Branch {
     row.element.tabIndex = -1;
     row.item = h("li", {}, row.element);
     this.#tree.drawBox(row);
+    this.#tree.drawDraft(row);
     return row;
   }
 

@@ -22,6 +22,11 @@ export function editorOf(key) {
   return editors.get(key);
 }
 
+/** Return the existing keys that have unsaved changes. An editor sends `draftchange` when that may differ. */
+export function draftedKeys() {
+  return [...editors.keys()].filter((key) => key && editors.get(key).hasChanges);
+}
+
 /** Return an editor for an existing key. It sends the event `editorchange` when it ends or is replaced. */
 export function openEditor(key, kv) {
   editors.set(key, new KeyEditor(key, kv));
@@ -107,6 +112,7 @@ class KeyEditor extends HTMLElement {
     this.#current = kv;
     if (kv?.value === this.#reviewed) {
       this.opened = this.#base = kv;
+      this.dispatchEvent(new Event("draftchange", { bubbles: true }));
       return fill(this.#news, h("p", { class: "notice good" }, texts.savedAs(kv.version)));
     }
     // The button stays, because a new one would lose a click that has begun.
@@ -164,6 +170,7 @@ class KeyEditor extends HTMLElement {
     const { verdict, problem, indented } = this.#hasSyntax ? await check(text, form, indent) : {};
     if (text === this.#area.value && form === this.#form) {
       if (indented) this.#input.retype(indented);
+      this.dispatchEvent(new Event("draftchange", { bubbles: true }));
       this.#verdict.classList.toggle("bad", Boolean(problem));
       fill(
         this.#verdict,

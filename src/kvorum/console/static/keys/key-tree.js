@@ -31,6 +31,8 @@ export class KeyTree extends Component {
   /** The row at which a range of selected rows begins. */
   #anchor = null;
   #tabStop = null;
+  /** The keys with unsaved changes. */
+  #drafts = [];
   #survey = new Measurement();
   /** The sizes of the branches with very many keys, by prefix. */
   #crowded = new Map();
@@ -213,6 +215,18 @@ export class KeyTree extends Component {
     this.#tabStop?.setAttribute("tabindex", -1);
     this.#tabStop = this.contains(row) ? row : this.querySelector(".row");
     this.#tabStop?.setAttribute("tabindex", 0);
+  }
+
+  showDrafts(keys) {
+    this.#drafts = keys;
+    for (const row of this.#root.rows()) this.drawDraft(row);
+  }
+
+  /** Mark the row of a key with unsaved changes, and those of the branches above it. */
+  drawDraft({ key, isBranch, element }) {
+    const badge = element.querySelector(".badge");
+    if (!this.#drafts.some((one) => (isBranch ? one.startsWith(key) : one === key))) badge?.remove();
+    else if (!badge) element.firstChild.after(h("span", { class: "badge warning" }, texts.draft));
   }
 
   /** Show whether a row is selected. */

@@ -3,7 +3,7 @@
 import { importKeys } from "../bulk/import.js";
 import { parseKey, showKey } from "../lib/bytes.js";
 import { button, codeInput, Component, emptyState, field, fill, h } from "../lib/dom.js";
-import { newKeyEditor } from "./key-editor.js";
+import { draftedKeys, newKeyEditor } from "./key-editor.js";
 import { KeyTree } from "./key-tree.js";
 import { KeyView } from "./key-view.js";
 import { chooseRevision, PastBanner, PastKey } from "./past.js";
@@ -36,6 +36,8 @@ export default class KeysPage extends Component {
   }
 
   start() {
+    for (const name of ["draftchange", "editorchange", "change"])
+      this.#detail.addEventListener(name, () => this.#tree.showDrafts(draftedKeys()));
     const filters = [
       field(texts.prefix, this.#prefix),
       field(texts.separator, this.#separator),
@@ -72,6 +74,7 @@ export default class KeysPage extends Component {
     else if (differs("revision")) this.#showTree(route, this.#tree.openPrefixes);
     if (differs("key", "page", "revision")) this.#showDetail(route);
     this.#tree.select(route.key);
+    this.#tree.showDrafts(draftedKeys());
   }
 
   #showDetail(route) {

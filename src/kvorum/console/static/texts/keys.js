@@ -15,6 +15,7 @@ export const texts = {
   noKeysThen: "There were no such keys at this revision.",
   storedBytes: (current, history) => `Keys and values: ${current}${history ? `. History: ${history}` : ""}`,
   sizesUpdatedAgo: (seconds) => `Sizes updated ${values.duration(seconds)} ago`,
+  draft: "draft",
   showFirst: "Go to the first rows",
   showEarlier: "Show earlier rows",
   import: "Import…",
