@@ -62,6 +62,40 @@ def test_a_search_marks_its_hits_and_links_to_them(page: Page, console: Console,
     expect(value(page)).to_contain_text("grün")
 
 
+def test_a_search_finds_values_as_they_are_shown(page: Page, console: Console, client: Client) -> None:
+    stored = {
+        '"größe": 3, "on": true': '{"Größe":3,"on":true}',
+        "two lines": "two\n  lines",
+        r"\\host\x64": r"\\host\x64",
+        "a<U+200B>b": "a\u200bb",
+    }
+    for number, one in enumerate(stored.values()):
+        client.put(str(number), one)
+    go(page, console, "search")
+    for number, shown in enumerate(stored):
+        page.get_by_label("Text").fill(shown)
+        press(page, "Search")
+        expect(keys(page)).to_have_text([str(number)])
+        expect(page.get_by_label("Text")).to_have_value(shown)
+
+
+@pytest.mark.parametrize("route", ["search?text=k&prefix=k", "watch?prefix=k&from={}"])
+def test_back_keeps_the_place(page: Page, console: Console, client: Client, route: str) -> None:
+    first = client.put("start", "").revision
+    names = put_keys(client, "k", 250)
+    go(page, console, route.format(first))
+    if route.startswith("search"):
+        expect(page.get_by_role("status")).to_contain_text("200 hits")
+        press(page, "Continue")
+    expect(keys(page)).to_have_count(250)
+    chosen = page.get_by_role("link", name=names[220 if route.startswith("search") else 20], exact=True)
+    chosen.click()
+    expect(page.locator("key-view .facts")).to_be_visible()
+    page.go_back()
+    expect(chosen).to_be_in_viewport()
+    expect(keys(page)).to_have_count(250)
+
+
 def test_a_search_stops_and_continues(page: Page, client: Client, member: Member) -> None:
     names = put_keys(client, "k", 250)
     with Console("--endpoints", member.endpoint, "--command-timeout=5m") as console:

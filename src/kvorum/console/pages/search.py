@@ -4,8 +4,9 @@ Each message has new ``hits``, the number of keys that this call has ``searched`
 Another call continues with its ``next`` as ``start``, and with its ``revision``. ``next`` is None at the end.
 """
 
+import re
 import time
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from typing import Final, final
 
@@ -24,10 +25,15 @@ from kvorum.console.pages.keys.values import whole_object
 from kvorum.diagnosis.readable import readable_parts
 from kvorum.diagnosis.scan import scan
 
+_REVEALED: Final = re.compile(rb"<U\+((?:10|[0-9A-F])?[0-9A-F]{4})>")
+"""How the pages show an invisible character of a value."""
+_JSON_MARKS: Final = frozenset("{}[],:")
+
 
 async def search(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the keys with ``prefix`` that have ``text`` ``within`` their key, their value, or both.
 
+    A value also matches as the pages show it, or with ``typed``, the text before its escapes were read.
     ``restricted`` says that the user may read only a part of the prefix.
     """
     query = _Query(call)
@@ -90,20 +96,17 @@ class _Query:
         within, text = call.choice("within", ("both", "keys", "values")), call.data("text")
         if not 0 < len(text) <= limits.SEARCH_TEXT_BYTES:
             raise ConsoleError("invalid", f"the text must have 1 to {limits.SEARCH_TEXT_BYTES} bytes")
-        self._in_keys: Final = within != "values"
-        self.in_values: Final = within != "keys"
-        self._matches_case: Final = call.flag("match_case")
-        self._bytes: Final = text if self._matches_case else text.lower()
-        self._letters = ""
-        """The text in lower case, if the case of letters outside ASCII must be ignored."""
-        if not self._matches_case and not text.isascii():
-            with suppress(UnicodeDecodeError):
-                self._letters = _lower(text.decode())
+        typed, matches_case = call.data("typed", b""), call.flag("match_case")
+        if len(typed) > 4 * len(text):
+            raise ConsoleError("invalid", "the typed text is not that of the search")
+        forms = dict.fromkeys(form for one in (text, typed) if one for form in (one, _unrevealed(one)))
+        self._in_keys: Final = [_Finder(text, matches_case, re.escape)] if within != "values" else []
+        self.in_values: Final = [_Finder(one, matches_case, _spaced) for one in forms if within != "keys"]
 
     def hit(self, kv: KeyValue) -> Answer | None:
         """Return the row for a key that matches, with excerpts of the key and the value."""
-        in_key = self._find(kv.key) if self._in_keys else None
-        in_value = self._find(kv.value) if self.in_values else None
+        in_key = _first_match(self._in_keys, kv.key)
+        in_value = _first_match(self.in_values, kv.value)
         if not in_key and not in_value:
             return None
         return {
@@ -113,16 +116,53 @@ class _Query:
             "preview": kv.value[: limits.PREVIEW_BYTES],
         } | whole_object(kv.value)
 
-    def _find(self, data: bytes) -> tuple[int, int] | None:
+
+@final
+class _Finder:
+    """Finds one text. ``pattern_of`` returns its regular expression."""
+
+    def __init__(self, text: bytes, matches_case: bool, pattern_of: Callable[[str], str]) -> None:
+        self._matches_case: Final = matches_case
+        folded = text if matches_case else text.lower()
+        self._bytes: Final = re.compile(pattern_of(folded.decode("latin-1")).encode("latin-1"))
+        self._letters: re.Pattern[str] | None = None
+        """The pattern in lower case, if the case of letters outside ASCII must be ignored."""
+        if not matches_case and not text.isascii():
+            with suppress(UnicodeDecodeError):
+                self._letters = re.compile(pattern_of(_lower(text.decode())))
+
+    def find(self, data: bytes) -> tuple[int, int] | None:
         """Return the start and the end of the first match, in bytes."""
         if not self._letters:
-            at = (data if self._matches_case else data.lower()).find(self._bytes)
-            return None if at < 0 else (at, at + len(self._bytes))
+            found = self._bytes.search(data if self._matches_case else data.lower())
+            return found.span() if found else None
         text = data.decode(errors="surrogateescape")
-        if (at := _lower(text).find(self._letters)) < 0:
+        if not (match := self._letters.search(_lower(text))):
             return None
-        start = len(text[:at].encode(errors="surrogateescape"))
-        return start, start + len(text[at : at + len(self._letters)].encode())
+        start = len(text[: match.start()].encode(errors="surrogateescape"))
+        return start, start + len(text[match.start() : match.end()].encode())
+
+
+def _first_match(finders: Sequence[_Finder], data: bytes) -> tuple[int, int] | None:
+    for finder in finders:
+        if found := finder.find(data):
+            return found
+    return None
+
+
+def _unrevealed(text: bytes) -> bytes:
+    return _REVEALED.sub(lambda code: chr(int(code[1], 16)).encode(errors="surrogatepass"), text)
+
+
+def _spaced(text: str) -> str:
+    """Return a pattern for a text whose inner spaces may differ, because pages join lines and indent JSON."""
+    pattern, *rest = re.split(r"(?<=[^ \t\r\n])[ \t\r\n]+(?=[^ \t\r\n])", text)
+    previous, pattern = pattern, re.escape(pattern)
+    for word in rest:
+        is_optional = previous[-1] in _JSON_MARKS or word[0] in _JSON_MARKS
+        pattern += r"[ \t\r\n]" + ("*+" if is_optional else "++") + re.escape(word)
+        previous = word
+    return pattern
 
 
 def _lower(text: str) -> str:

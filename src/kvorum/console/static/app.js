@@ -20,6 +20,9 @@ let certificateEndpoint;
 let about = null;
 /** The user of the open edits. They stay if that user logs in again, or if they needed no login. */
 let lastUser = "";
+/** How far the user has scrolled at each route, as JSON. */
+const places = new Map();
+let shownRoute = "";
 let following = new AbortController();
 
 async function start() {
@@ -41,8 +44,13 @@ async function start() {
   }
 }
 
-/** Show the page of the route. Its class is the default export of `page.js` in the folder of its name. */
-async function showRoute() {
+/**
+ * Show the page of the route. Its class is the default export of `page.js` in the folder of its name.
+ * `isReturn` says that the user has pressed Back or Forward.
+ */
+async function showRoute(isReturn = false) {
+  places.set(shownRoute, main.scrollTop);
+  const route = (shownRoute = JSON.stringify(currentRoute()));
   const name = pageOf(currentRoute());
   document.title = texts.title(texts.pages[name], about.cluster);
   drawSidebar(clusters, about);
@@ -53,6 +61,7 @@ async function showRoute() {
   const Page = pages.get(name);
   if (!(main.firstChild instanceof Page)) fill(main, new Page(about));
   main.firstChild.show?.(currentRoute());
+  if (isReturn) main.scrollTop = places.get(route) ?? 0;
 }
 
 /** Load the class of a page. Returns whether that has worked. */
@@ -122,5 +131,7 @@ refusals.addEventListener("access", () =>
   showInstead(emptyState(texts.noAccess, h("p", {}, texts.errors.access))),
 );
 addEventListener("submit", (event) => event.preventDefault()); // no form loads another page
-addEventListener("popstate", () => (about && !location.hash.startsWith("#access=") ? showRoute() : start()));
+addEventListener("popstate", ({ isTrusted }) =>
+  about && !location.hash.startsWith("#access=") ? showRoute(isTrusted) : start(),
+);
 start();

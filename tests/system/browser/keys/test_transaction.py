@@ -94,6 +94,20 @@ def test_a_put_keeps_the_lease_by_default(page: Page, console: Console, client: 
         assert stored == [(b"new", lease.id), (b"new", 0), (b"new", lease.id)]
 
 
+def test_back_returns_to_the_result(page: Page, console: Console, client: Client) -> None:
+    client.put("colour", "green")
+    page.set_viewport_size({"width": 1280, "height": 400})
+    visit(page, console)
+    open_page(page, "Transaction")
+    fill_row(page, "If 1", key="colour", value="green")
+    fill_row(page, "Then 1", action="get", key="colour")
+    press(page, "Review and run", "Run")
+    page.locator(".result a").click()
+    expect(page.locator("key-view .facts")).to_be_visible()
+    page.go_back()
+    expect(page.locator(".result a")).to_be_in_viewport()
+
+
 def test_a_run_without_an_answer_cannot_be_repeated(page: Page, console: Console, client: Client) -> None:
     def lose_answer(route: Route) -> None:
         route.fetch()

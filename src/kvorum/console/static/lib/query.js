@@ -7,6 +7,9 @@ import { showShortKey } from "./bytes.js";
 import { button, codeInput, Component, errorBox, fill, h } from "./dom.js";
 import { currentRoute, link, navigate } from "./router.js";
 
+/** Questions of one page that keep their results. A watch may have 32 MiB of keys. */
+const KEPT_RESULTS = 3;
+
 /** Return a form that puts `changes()` into the route. */
 export function queryForm(action, changes, ...fields) {
   const onsubmit = () => {
@@ -14,6 +17,29 @@ export function queryForm(action, changes, ...fields) {
     navigate({ ...changes(), key: "" }, { replace: isSame });
   };
   return h("form", { class: "controls query", onsubmit }, fields, h("button", { class: "primary" }, action));
+}
+
+/** The results of a page's last questions, which stay while the user is elsewhere. */
+export class KeptResults {
+  /** By question, oldest first. */
+  #results = new Map();
+  #isSubmitted = false;
+
+  /** Let each question that a page's form submits get new results. */
+  renewOnSubmit(page) {
+    page.addEventListener("submit", () => (this.#isSubmitted = true), { capture: true });
+  }
+
+  /** Return the kept results of a user's question, or else those of `create()`. */
+  of(user, question, create) {
+    const name = JSON.stringify([user, question]);
+    const results = (!this.#isSubmitted && this.#results.get(name)) || create();
+    this.#isSubmitted = false;
+    this.#results.delete(name);
+    this.#results.set(name, results);
+    if (this.#results.size > KEPT_RESULTS) this.#results.delete(this.#results.keys().next().value);
+    return results;
+  }
 }
 
 export function revisionInput(placeholder) {
@@ -56,7 +82,7 @@ export class Results extends Component {
 
   start() {
     this.classList.add("stack");
-    this.#run();
+    if (!this.#age) this.#run(); // kept results continue on request
   }
 
   async #run() {

@@ -1,6 +1,14 @@
 // The search page. The route has the question, so a search can be bookmarked (search.py).
 
-import { parseKey, revealHidden, showKey, showShortKey, toText, withoutSplitEnd } from "../lib/bytes.js";
+import {
+  fromText,
+  parseKey,
+  revealHidden,
+  showKey,
+  showShortKey,
+  toText,
+  withoutSplitEnd,
+} from "../lib/bytes.js";
 import {
   checkbox,
   codeInput,
@@ -14,7 +22,7 @@ import {
   table,
   warning,
 } from "../lib/dom.js";
-import { queryForm, Results } from "../lib/query.js";
+import { KeptResults, queryForm, Results } from "../lib/query.js";
 import { link } from "../lib/router.js";
 import { texts } from "../texts/search.js";
 import { encryption, kubernetesTitle } from "../values/kubernetes.js";
@@ -24,16 +32,26 @@ import { previewOf } from "../values/preview.js";
 /** Characters of a decoded line that are shown on each side of a match. */
 const CONTEXT_CHARACTERS = 48;
 
+const searches = new KeptResults();
+
 export default class SearchPage extends Component {
+  #user;
   #text = codeInput({ type: "search", required: true });
   #prefix = codeInput({ placeholder: texts.allKeys });
   #within = select(texts.places, "both");
   #case = h("input", { type: "checkbox" });
   #results = h("div");
 
+  constructor(about) {
+    super();
+    this.#user = about.user;
+  }
+
   start() {
     const changes = () => ({
       text: parseKey(this.#text.value),
+      // A value shows its backslashes as they are.
+      typed: this.#text.value.includes("\\") ? fromText(this.#text.value) : "",
       prefix: parseKey(this.#prefix.value),
       within: this.#within.value,
       case: this.#case.checked ? "match" : "",
@@ -46,21 +64,20 @@ export default class SearchPage extends Component {
       field(texts.within, this.#within),
       checkbox(texts.matchCase, this.#case),
     );
+    searches.renewOnSubmit(this);
     this.className = "page";
     fill(this, pageHeading(texts.pages.search, texts.about), form, this.#results);
     this.#text.focus();
   }
 
-  show({ text = "", prefix, within, case: matchCase }) {
-    this.#text.value = showKey(text);
+  show({ text = "", typed = "", prefix, within, case: matchCase }) {
+    this.#text.value = toText(typed) || showKey(text);
     this.#prefix.value = showKey(prefix);
     this.#within.value = Object.hasOwn(texts.places, within) ? within : "both";
     this.#case.checked = Boolean(matchCase);
-    const question = { text, prefix, within: this.#within.value, match_case: this.#case.checked };
-    fill(
-      this.#results,
-      text ? new SearchHits(question) : emptyState(texts.noText, h("p", {}, texts.howToType)),
-    );
+    const question = { text, typed, prefix, within: this.#within.value, match_case: this.#case.checked };
+    const hits = text && searches.of(this.#user, question, () => new SearchHits(question));
+    fill(this.#results, hits || emptyState(texts.noText, h("p", {}, texts.howToType)));
   }
 }
 

@@ -19,7 +19,7 @@ export const texts = {
     `as of revision ${revision}`,
   inMaskedPart: "the match is in a masked part",
   noHits: "No hits",
-  whyNoHits: "The search compares the stored bytes. It does not decode values, and skips older versions.",
+  whyNoHits: "The search does not decode Kubernetes objects, and skips older versions.",
   restricted: "The search covers only the keys that this user may read.",
   compactedMeanwhile: (revision) =>
     `A compaction has removed revision ${revision}. The search has continued at a newer one.`,

@@ -23,6 +23,10 @@ class TransactionDraft {
   /** The JSON of the fields at the beginning, and of the last run. Neither is worth a question. */
   #empty;
   lastRun = "";
+  /** What is below the rows. It also stays, so that Back returns to the same place. */
+  result = h("div");
+  codePane = h("section", { class: "stack", "aria-label": texts.code });
+  language = "etcdctl";
 
   constructor() {
     for (const block of this.blocks.slice(0, 2)) block.addRow();
@@ -42,9 +46,8 @@ export default class TransactionPage extends Component {
   #isReadOnly;
   #draft = drafts.get("") ?? new TransactionDraft();
   #form = h("form", { class: "stack", oninput: () => this.#writeCode() });
-  #result = h("div");
-  #codePane = h("section", { class: "stack", "aria-label": texts.code });
-  #language = "etcdctl";
+  #result = this.#draft.result;
+  #codePane = this.#draft.codePane;
   #edits = 0;
 
   constructor(about) {
@@ -89,19 +92,19 @@ export default class TransactionPage extends Component {
     await sleep(TYPING_MS, this.signal);
     if (edit !== this.#edits) return;
     const answer = await call("transaction_code", this.#draft.fields, this.signal).catch(failure);
-    if (edit === this.#edits) this.#drawCode(answer);
+    if (edit === this.#edits && this.isConnected) this.#drawCode(answer);
   }
 
   /** Show the code in each language, a CallError, or null for incomplete rows. */
   #drawCode(answer) {
-    const code = answer?.[this.#language] ?? null;
+    const code = answer?.[this.#draft.language] ?? null;
     const choose = (language) => {
-      this.#language = language;
+      this.#draft.language = language;
       this.#drawCode(answer);
     };
     const bar = [
       h("h3", {}, texts.code),
-      toggle(texts.language, texts.languages, Object.keys(texts.languages), this.#language, choose),
+      toggle(texts.language, texts.languages, Object.keys(texts.languages), this.#draft.language, choose),
       h("span", { class: "gap" }),
       code && copyButton(texts.copy, code),
     ];

@@ -3,14 +3,11 @@
 import { parseKey, showKey } from "../lib/bytes.js";
 import { button, codeInput, Component, field, fill, h, pageHeading } from "../lib/dom.js";
 import { follow, LiveStatus } from "../lib/live.js";
-import { prefixError, queryForm, revisionIn, revisionInput } from "../lib/query.js";
+import { KeptResults, prefixError, queryForm, revisionIn, revisionInput } from "../lib/query.js";
 import { texts } from "../texts/watch.js";
 import { EventList } from "./event-list.js";
 
-/** Watches that keep their rows while the user is elsewhere. Each may have 32 MiB of keys. */
-const KEPT_WATCHES = 3;
-/** By user and question, oldest first. */
-const watches = new Map();
+const watches = new KeptResults();
 
 export default class WatchPage extends Component {
   #user;
@@ -18,7 +15,6 @@ export default class WatchPage extends Component {
   #from = revisionInput(texts.now);
   #status = h("span");
   #content = h("div");
-  #isSubmitted = false;
 
   constructor(about) {
     super();
@@ -33,7 +29,7 @@ export default class WatchPage extends Component {
       field(texts.prefix, this.#prefix),
       field(texts.from, this.#from),
     );
-    this.addEventListener("submit", () => (this.#isSubmitted = true), { capture: true });
+    watches.renewOnSubmit(this);
     this.className = "page";
     fill(this, pageHeading(texts.pages.watch, texts.about, this.#status), form, this.#content);
   }
@@ -43,12 +39,7 @@ export default class WatchPage extends Component {
     const from = revisionIn(route.from);
     this.#prefix.value = showKey(route.prefix);
     this.#from.value = from || "";
-    const question = JSON.stringify([this.#user, route.prefix, from]);
-    const watch = (!this.#isSubmitted && watches.get(question)) || new PrefixWatch(route.prefix, from);
-    this.#isSubmitted = false;
-    watches.delete(question);
-    watches.set(question, watch);
-    if (watches.size > KEPT_WATCHES) watches.delete(watches.keys().next().value);
+    const watch = watches.of(this.#user, [route.prefix, from], () => new PrefixWatch(route.prefix, from));
     fill(this.#status, watch.status);
     fill(this.#content, watch);
   }
