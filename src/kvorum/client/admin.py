@@ -269,7 +269,7 @@ class AsyncMaintenance(_Service):
         self, endpoint: str | None, allow_stale: bool, unread: Finalizer
     ) -> AsyncIterator[bytes]:
         unread.cancel()
-        logs_in = self._session.forget_login()  # the token may have expired
+        logs_in = False  # only if the token has expired, because a login needs a quorum
         for retries in range(limits.RETRIES + 1):
             source = endpoint if allow_stale else await self._current_member(endpoint)
             call = await self._session.stream("Maintenance/Snapshot", self._timeout, endpoint=source)
@@ -281,6 +281,7 @@ class AsyncMaintenance(_Service):
                     yield pb.SnapshotResponse.FromString(message).blob
                 return
             except AuthenticationError:  # a member of etcd may not have applied the login yet
+                logs_in = logs_in or self._session.forget_login()
                 if not logs_in or message is not None or retries == limits.RETRIES:
                     raise
             except UnavailableError as error:  # from an outvoted member, or a learner of etcd 3.4

@@ -150,7 +150,7 @@ class MemberConnection(asyncio.Protocol):
                     await connection.ready
                 except ConnectionError as error:
                     if context is None:
-                        hint = "does it need https? If not, `kvorumctl doctor` may know why"
+                        hint = "it may be waiting to start, or need https. `kvorumctl doctor` may know why"
                         raise ConnectionError(f"{error}; {hint}") from None
                     raise
         except BaseException as error:  # also if the member was ready, and the client was closed meanwhile
