@@ -19,7 +19,7 @@ import {
 } from "../lib/dom.js";
 import { keptElements, pager } from "../lib/lists.js";
 import { LiveStatus } from "../lib/live.js";
-import { mayWrite, mayWriteSome } from "../lib/permissions.js";
+import { isRoot, mayWrite, mayWriteSome } from "../lib/permissions.js";
 import { queryForm } from "../lib/query.js";
 import { link, navigate } from "../lib/router.js";
 import { texts } from "../texts/leases.js";
@@ -106,7 +106,7 @@ export default class LeasesPage extends Component {
         first,
         count > 1 && [" ", h("span", { class: "hint" }, texts.andMore(count - 1))],
       ),
-      this.#mayWrite && h("td", {}, this.#mayRevoke(keys) && this.#revokeButton(id)),
+      this.#mayWrite && h("td", {}, this.#mayRevoke({ keys, count, hidden }, true) && this.#revokeButton(id)),
     );
   }
 
@@ -127,13 +127,14 @@ export default class LeasesPage extends Component {
       if (!lease) return emptyState(texts.noSuchLease, h("p", {}, texts.whyNoSuchLease));
       const count = lease.count > lease.keys.length ? texts.manyKeys : texts.keyCount;
       const sentence = !lease.hidden && h("p", { class: "hint" }, count(lease.count));
-      const heading = headings([[lease.id, this.#mayRevoke(lease.keys)]]);
+      const heading = headings([[lease.id, this.#mayRevoke(lease)]]);
       return fill(card, heading, countdown(lease.id), sentence, keyList(lease, keyLink));
     };
   }
 
-  /** The user must be able to write all keys of a lease. The page knows the beginnings of some. */
-  #mayRevoke(keys) {
+  /** The user must be able to write all keys of a lease. A row has only the first, so it may leave that open. */
+  #mayRevoke({ keys, count, hidden }, isRow = false) {
+    if (hidden === "denied" || (isRow && count > keys.length && !isRoot(this.#about))) return false;
     const may = ({ head, size }) => (head.length < size ? mayWriteSome : mayWrite)(this.#about, head);
     return this.#mayWrite && keys.every(may);
   }
