@@ -5,6 +5,7 @@ from collections.abc import Callable
 from http import HTTPStatus
 from typing import Final, Protocol, final
 
+from kvorum import errors
 from kvorum.api.caller import Callers
 from kvorum.api.v2_auth.errors import too_many_requests
 from kvorum.api.v3.interceptors.call_contents import first_keys
@@ -28,6 +29,19 @@ _CONSOLE_FIELD: Final = ("kvorum-console", "1")
 """Each call of a console has this header. It only separates rows, and gives no permission or budget."""
 _NAME_CHARACTERS: Final = 128
 _REPORTS_PER_SECOND: Final = 1000
+_REFUSING_CODES: Final = (
+    errors.PERMISSION_DENIED,
+    errors.UNAUTHENTICATED,
+    RESOURCE_EXHAUSTED,
+    HTTPStatus.UNAUTHORIZED.value,
+    HTTPStatus.TOO_MANY_REQUESTS.value,
+)
+_REFUSING_TEXTS: Final = (
+    errors.ERR_USER_EMPTY.message,
+    errors.ERR_AUTH_FAILED.message,
+    errors.ERR_PERMISSION_DENIED.message,
+)
+"""Refusals under a code that other errors have too. Locks and elections report all errors as UNKNOWN."""
 
 
 class Limiter(Protocol):
@@ -92,7 +106,7 @@ class LoadCounter(Interceptor):
         if call.weight and isinstance(call, UnaryCall):
             call.prefix = _prefix(path, message, self._requests.before_handler(call, message))
         if call.weight or (is_stream and not is_admitted):  # a stream counts by its requests
-            self._count(call, call.prefix, len(message), call.weight or 1, is_admitted)
+            self._count(call, call.prefix, len(message), call.weight or 1)
         if not is_admitted:
             call.fail(RESOURCE_EXHAUSTED, ERR_REQUEST_TOO_MANY_REQUESTS.message)
         return is_admitted
@@ -111,7 +125,7 @@ class LoadCounter(Interceptor):
         assert isinstance(call, StreamCall)
         prefix = prefix_of_request(call.method, message)
         if weight:
-            self._count(call, prefix, len(message), weight, True)
+            self._count(call, prefix, len(message), weight)
         if not call.has_watches:
             call.prefix = prefix
 
@@ -125,6 +139,7 @@ class LoadCounter(Interceptor):
             return limiter is None or self._noted(call, limiter.admits_v2_user(call))
         assert isinstance(call, StreamCall)
         if refusal is not None:
+            self._row(call, prefix_of(key), 1).refused += 1
             return True
         if limiter is not None and not self._noted(call, limiter.admits_watch(call, key)):
             self._row(call, prefix_of(key), 1).refused += 1
@@ -143,7 +158,10 @@ class LoadCounter(Interceptor):
             self._row(call, call.prefix, weight).sent += weight * size
 
     def end(self, call: CallRecord) -> None:
-        """Count the response. A v2 request is counted with it, because its user is known only now."""
+        """Count the response. A v2 request is counted with it, because its user is known only now.
+
+        A call is refused if it lacks a login or a permission, or meets a limit. It has its request's weight.
+        """
         size = call.response_bytes
         weight = 1 if size >= LARGE_BYTES else call.weight
         if isinstance(call, HttpRequest):
@@ -151,11 +169,15 @@ class LoadCounter(Interceptor):
             call.prefix = v2_prefix(call)
             call.is_charged = call.is_charged and not call.waits
             if call.weight and not call.cancelled:
-                self._count(call, call.prefix, call.request_bytes, call.weight, is_admitted)
+                self._count(call, call.prefix, call.request_bytes, call.weight)
             if not is_admitted:
-                return
+                size = 0
         elif weight and not call.weight and isinstance(call, UnaryCall):
             call.prefix = _prefix(call.method, call.message, self._requests.of(call))
+        if call.code and (call.code in _REFUSING_CODES or call.error in _REFUSING_TEXTS):
+            refused = call.weight or int(isinstance(call, StreamCall))
+            if refused:
+                self._row(call, call.prefix, refused).refused += refused
         if size:
             self.sent(call, size, weight)
 
@@ -167,12 +189,10 @@ class LoadCounter(Interceptor):
             row.is_estimate = True
         return row
 
-    def _count(self, call: CallRecord, prefix: bytes, size: int, weight: int, is_admitted: bool) -> None:
+    def _count(self, call: CallRecord, prefix: bytes, size: int, weight: int) -> None:
         row = self._row(call, prefix, weight)
         row.requests += weight
         row.received += weight * size
-        if not is_admitted:
-            row.refused += weight
 
     def _noted(self, call: CallRecord, is_admitted: bool) -> bool:
         """Return the limiter's decision, after reporting a refusal."""
