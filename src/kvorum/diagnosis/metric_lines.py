@@ -12,7 +12,7 @@ from kvorum.diagnosis import limits, member_http
 from kvorum.diagnosis.member_http import MemberResponse, NoResponseError
 
 _LINE: Final = re.compile(r"^(\w+)(?:\{(.{0,300})\})? (\d{1,20}(?:\.\d+)?(?:e[+-]\d\d)?)$", re.MULTILINE)
-_METHOD: Final = re.compile(r'\b(?:grpc_method|type)="(\w+)"')
+_METHOD: Final = re.compile(r'\b(?:grpc_method|method|type)="(\w+)"')
 _REMOTE: Final = re.compile(r'\bRemote="([0-9a-f]{1,16})"')
 _SERVER_ID: Final = re.compile(r'\bserver_id="([0-9a-f]{1,16})"')
 _BOUND: Final = re.compile(r'\ble="(\d{1,9}(?:\.\d+)?(?:e-\d\d)?|\+Inf)"')

@@ -8,6 +8,7 @@ from kvorum.console.calls import Answer
 from kvorum.diagnosis.metric_lines import MetricLines, Timings
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 
+_V2: Final = "etcd_http_received_total"
 _READS: Final = ("Range", "RangeStream")
 _WRITES: Final = ("Put", "DeleteRange", "Txn", "ReadonlyTxn")
 
@@ -53,7 +54,10 @@ def from_metrics(text: str, seconds: float) -> Reading:
     return Reading(
         metrics.total("process_start_time_seconds"),
         seconds,
-        {"reads": metrics.total(started, _READS), "writes": metrics.total(started, _WRITES)},
+        {
+            "reads": metrics.total(started, _READS) + metrics.total(_V2, ("GET", "QGET")),
+            "writes": metrics.total(started, _WRITES) + metrics.total(_V2, ("PUT", "POST", "DELETE")),
+        },
         timings,
         {
             "size": metrics.total("etcd_mvcc_db_total_size_in_bytes"),

@@ -82,8 +82,8 @@ def take_sample(node: Node, fsyncs: Histogram, calls: RpcCounters) -> Sample:
         return _added([counted for (_, kind), counted in durations if kind in types])
 
     return Sample(
-        reads=started("Range", "RangeStream"),
-        writes=started("Put", "DeleteRange", "Txn"),
+        reads=started("Range", "RangeStream") + int(sum(node.v2.store.stats.reads().values())),
+        writes=started("Put", "DeleteRange", "Txn") + node.v2.writes_total,
         read_latency=latency("Range"),
         write_latency=latency("Put", "DeleteRange", "Txn", "ReadonlyTxn"),
         fsync=_added([fsyncs]),

@@ -103,6 +103,8 @@ class V2Server:
         """Returns the ID of a member that cannot apply v2 requests, or may be unable to; None without one."""
         self.lost_writes: Callable[[], None] = lambda: None
         """Called when a snapshot has left this member with a tree that lacks writes."""
+        self.writes_total = 0
+        """The writes that clients have sent to this member. The store counts those of the whole cluster."""
         self.agreement: TreeComparer | None = None
         self.waiting: list[tuple[V2Request, int, Done]] = []
         """The writes that wait for a comparison, each with its growth."""
@@ -186,6 +188,7 @@ class V2Server:
         UNAVAILABLE if a member cannot apply v2 requests. A write that may not fit into the tree gets
         RAFT_INTERNAL.
         """
+        self.writes_total += 1
         is_refresh = request.method == "PUT" and request.refresh and request.prev_exist is not False
         growth = 0 if request.method == "DELETE" or is_refresh else growth_of(request.path, request.val)
 

@@ -15,10 +15,10 @@ export const texts = {
   shownMembers: "Shown members",
   /** The title and the explanation of each chart. */
   charts: {
-    reads: ["Reads", "range calls"],
-    writes: ["Writes", "puts, deletes and all transactions"],
-    read_latency: ["Read latency", "from arrival to response"],
-    write_latency: ["Write latency", "from proposal to response"],
+    reads: ["Reads", "range calls and v2 reads"],
+    writes: ["Writes", "puts, deletes, all transactions and v2 writes"],
+    read_latency: ["Read latency", "v3, from arrival to response"],
+    write_latency: ["Write latency", "v3, from proposal to response"],
     fsync: ["Fsync", "one sync of the Raft log"],
     watchers: ["Watchers", "watched keys and ranges"],
     size: ["Database size", "with free pages"],
