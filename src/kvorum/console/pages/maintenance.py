@@ -99,10 +99,13 @@ async def disarm(call: PageCall) -> Answer:
 
 
 async def snapshot(call: PageCall) -> AsyncGenerator[bytes]:
-    """Yield a backup of the member ``id``. Fail unless the last piece is the SHA-256 of the others."""
+    """Yield a backup of the member ``id``. Fail unless the last piece is the SHA-256 of the others.
+
+    With ``allow_stale`` it needs no quorum, and may lack acknowledged writes.
+    """
     endpoint = _endpoint_of(await locate(call), call.hex_id("id"))
     digest, last = hashlib.sha256(), b""
-    async for piece in call.client.maintenance.snapshot(endpoint):
+    async for piece in call.client.maintenance.snapshot(endpoint, allow_stale=call.flag("allow_stale")):
         digest.update(last)
         last = piece
         yield piece

@@ -118,6 +118,10 @@ export const texts = {
   snapshotTitle: "Download a snapshot",
   snapshotEffect: (name, size) =>
     `${name} sends a copy of its database, about ${bytes(size)}, and continues to serve. The file has all v3 keys and the hashes of all passwords. It is not encrypted.`,
+  ownCopyEffect: (name, revision) =>
+    `Without a quorum, ${name} cannot confirm that it has all acknowledged writes. Its own copy is at revision ${revision}, and lacks any later write that the other members have acknowledged. Keep their data directories.`,
+  downloadOwnCopy: "Download its own copy",
+  ownCopySaved: "It is one member's own copy, so it may lack acknowledged writes.",
   received: (size) => `${bytes(size)} received`,
   snapshotBroken: "The download has ended early, or its checksum is wrong. No file was saved.",
   snapshotSaved: (file, size) =>
