@@ -1,7 +1,7 @@
 // The newest lines of the members' audit logs. The route has the question (audit.py).
 
 import { DataAge } from "../lib/age.js";
-import { call, failure } from "../lib/api.js";
+import { failure } from "../lib/api.js";
 import { fromText, parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import {
   checkbox,
@@ -14,6 +14,7 @@ import {
   pageHeading,
   table,
 } from "../lib/dom.js";
+import { callPatiently } from "../lib/live.js";
 import { queryForm } from "../lib/query.js";
 import { callerOf, codeCell, hint, numberCell, numberTitle, problemsOf, refusal } from "../overview/parts.js";
 import { texts } from "../texts/diagnosis.js";
@@ -30,6 +31,7 @@ export default class AuditPage extends Component {
   #deletions = h("input", { type: "checkbox" });
   #results = h("div");
   #age = new DataAge();
+  #loading = new AbortController();
 
   start() {
     const changes = () => ({
@@ -49,9 +51,13 @@ export default class AuditPage extends Component {
   async show({ prefix, only }) {
     this.#prefix.value = showKey(prefix);
     this.#deletions.checked = only === "deletions";
-    const content = h("div", { class: "stack" }, hint(texts.loading)); // a late answer fills a removed one
+    const content = h("div", { class: "stack" }, hint(texts.loading));
     fill(this.#results, content);
     this.#age.show(null);
+    this.#loading.abort();
+    this.#loading = new AbortController();
+    const signal = AbortSignal.any([this.signal, this.#loading.signal]);
+    const fail = (error) => fill(content, refusal(error));
     try {
       const question = {
         key: prefix,
@@ -59,11 +65,11 @@ export default class AuditPage extends Component {
         deletions: this.#deletions.checked,
         limit: LINES,
       };
-      const { lines, members } = await call("audit", question, this.signal);
+      const { lines, members } = await callPatiently("audit", question, signal, fail);
       fill(content, listOf(lines, members), problemsOf(members));
-      if (content.isConnected) this.#age.show();
+      this.#age.show();
     } catch (error) {
-      if (failure(error)) fill(content, refusal(error));
+      if (failure(error)) fail(error);
     }
   }
 }

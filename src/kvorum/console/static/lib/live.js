@@ -57,7 +57,21 @@ export function follow(name, fields, receive, status, signal, onerror = () => {}
   }, signal);
 }
 
-/** Do the same with a call that is repeated after each pause. */
+/** Return the answer to a read, which is tried again while nothing responds. `onerror` gets those CallErrors. */
+export async function callPatiently(name, fields, signal, onerror) {
+  for (;;) {
+    try {
+      return await call(name, fields, signal);
+    } catch (error) {
+      if (!["unavailable", "offline"].includes(error.kind)) throw error;
+      onerror(error);
+    }
+    do await sleep(RETRY_MS, signal);
+    while (document.hidden && !signal.aborted);
+  }
+}
+
+/** Do the same as `follow` with a call that is repeated after each pause. */
 export function repeat(name, fields, pauseMs, receive, status, signal, onerror) {
   whileVisible(async (visible) => {
     status.show("connecting");

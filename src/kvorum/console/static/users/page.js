@@ -1,10 +1,11 @@
 // The page of users, roles and permissions (users.py). It reads them again after each change.
 
 import { DataAge } from "../lib/age.js";
-import { call, failure, offerLogin } from "../lib/api.js";
+import { failure, offerLogin } from "../lib/api.js";
 import { fromText, parseKey } from "../lib/bytes.js";
 import { button, codeInput, Component, errorBox, field, fill, h, pageHeading, redraw } from "../lib/dom.js";
 import { pager } from "../lib/lists.js";
+import { callPatiently } from "../lib/live.js";
 import { sleep } from "../lib/schedule.js";
 import { texts } from "../texts/users.js";
 import { AccessCheck } from "./check.js";
@@ -66,27 +67,29 @@ export default class UsersPage extends Component {
     const signal = AbortSignal.any([this.signal, this.#loading.signal]);
     this.#matrices.ariaBusy = "true";
     await sleep(delayMs, signal);
+    const fail = (error) => {
+      fill(this.#matrices, errorBox(error, error.kind === "denied" && button(texts.logIn, offerLogin)));
+      this.#matrices.ariaBusy = "false";
+    };
     try {
-      const answer = await call("users", this.#chosen, signal);
+      const answer = await callPatiently("users", this.#chosen, signal, fail);
       this.#draw(answer);
       this.#age.show();
+      this.#matrices.ariaBusy = "false";
       if (!answer.is_enabled) this.#advise(signal);
     } catch (error) {
-      if (!failure(error)) return;
-
-      fill(this.#matrices, errorBox(error, error.kind === "denied" && button(texts.logIn, offerLogin)));
+      if (failure(error)) fail(error);
     }
-    this.#matrices.ariaBusy = "false";
   }
 
   /** This asks all members, so the tables do not wait for it. */
   async #advise(signal) {
+    const show = (found) => fill(this.#advice, adviceToEnable(found));
+    const fail = () => show({ certificates: [], unchecked: 0, silent: [texts.allMembers] });
     try {
-      fill(this.#advice, adviceToEnable(await call("locked_out", {}, signal)));
+      show(await callPatiently("locked_out", {}, signal, fail));
     } catch (error) {
-      if (!failure(error)) return;
-
-      fill(this.#advice, adviceToEnable({ certificates: [], unchecked: 0, silent: [texts.allMembers] }));
+      if (failure(error)) fail();
     }
   }
 
