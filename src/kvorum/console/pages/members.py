@@ -1,25 +1,56 @@
 """The members, each with its status, and the doctor's report. Both work while the cluster has no leader."""
 
 import asyncio
+import re
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import suppress
+from typing import Final
 
-from kvorum.client import EtcdError, ListedMember
-from kvorum.console.calls import Answer
+from kvorum.client import EtcdError, ListedMember, UnavailableError
+from kvorum.client.address import Address
+from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.polling import changed_fields
-from kvorum.diagnosis import inspect, members
+from kvorum.diagnosis import inspect, member_http, members
 from kvorum.diagnosis.doctor.checks import judge
 from kvorum.diagnosis.doctor.facts import gather
 from kvorum.diagnosis.doctor.network import describe_links
-from kvorum.diagnosis.doctor.reach import Reach, reach_of
+from kvorum.diagnosis.doctor.reach import Reach, reach_of, usable_addresses
+from kvorum.diagnosis.limits import STATUS_SECONDS
+from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.members import ALARM, LocatedMember, alarms_of, is_barred, leader_of
 from kvorum.diagnosis.releases import MemberRelease
 
+_CLOSED: Final = re.compile("closed the connection|connection was lost")
+
 
 async def locate(call: PageCall) -> list[LocatedMember]:
-    """Return the members of a call's cluster. Raises EtcdError if no member lists them."""
-    return await members.locate(call.client, call.cluster.endpoints, has_tls=call.cluster.tls is not None)
+    """Return the members of a call's cluster. Raises EtcdError or ConsoleError if no member lists them."""
+    endpoints, tls = call.cluster.endpoints, call.cluster.tls
+
+    async def explained(one: LocatedMember) -> LocatedMember:
+        addresses = usable_addresses(one.member.client_urls, endpoints, tls)
+        wait = await _wait_at(call, addresses, one.problem)
+        return one._replace(problem=wait) if wait else one
+
+    try:
+        located = await members.locate(call.client, endpoints, has_tls=tls is not None)
+    except UnavailableError as error:
+        if wait := await _wait_at(call, endpoints, error.message):
+            raise ConsoleError("unavailable", wait) from None
+        raise
+    return await asyncio.gather(*map(explained, located))
+
+
+async def _wait_at(call: PageCall, addresses: Iterable[Address], problem: str) -> str:
+    """Return why a member waits, or "". Such a member closes gRPC connections, but answers a browser."""
+    for address in addresses if _CLOSED.search(problem) else ():
+        with suppress(NoResponseError):
+            response = await member_http.request(address, call.cluster.tls, "GET", "/", STATUS_SECONDS)
+            if response.status == 503 and response.head.header("content-type").startswith("text/plain"):
+                cause, has_advice, _ = response.body[:1000].decode(errors="replace").partition("\n\n")
+                return cause.strip() + " The overview has the remedy." * bool(has_advice)
+    return ""
 
 
 def voters_of(listed: Iterable[ListedMember]) -> str:
@@ -119,6 +150,7 @@ async def examine(call: PageCall) -> Answer:
     can_lose: how many more voters may fail, or null if that is not known.
     other_data: ``kind``, ``records`` and ``size_bytes`` of what takes much space besides the keys.
     quota: ``member``, ``used_bytes`` and ``bytes`` of the fullest member, or null.
+    revision: the highest one that a member reports, or 0.
     """
     facts = await gather(call.client, call.cluster.endpoints, call.cluster.tls, is_repeated=True)
     # The files and names are those of the console, which its users need not know.
@@ -127,4 +159,5 @@ async def examine(call: PageCall) -> Answer:
         for one in facts.own_certificates
         if facts.members
     ]
-    return judge(facts._replace(own_certificates=own), call.shell).as_json()
+    revision = max((one.status.revision for one in facts.members if one.status), default=0)
+    return judge(facts._replace(own_certificates=own), call.shell).as_json() | {"revision": revision}

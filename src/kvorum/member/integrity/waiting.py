@@ -9,6 +9,7 @@ import json
 from typing import Final, final
 
 from kvorum import ETCD_VERSION
+from kvorum.advice.findings import Finding
 from kvorum.api.http.version_and_metrics import metrics_response
 from kvorum.api.ports import Ports
 from kvorum.member.integrity.report import STATUS_PATH, RepairReporter
@@ -32,6 +33,10 @@ of seconds, because opening a large database blocks the event loop."""
 _CAUSES_AT_ONCE: Final = 8
 """The first cause of a wait is often a passing one, so the log gets the next ones without delay."""
 _OK: Final = HttpResponse(200, b"ok\n", (TEXT_PLAIN, NO_SNIFF))
+_DETAILS: Final = (
+    "The member's log has the details, such as paths and addresses. `kvorumctl doctor` examines the whole"
+    " cluster. Reload this page when the member serves clients."
+)
 
 
 @final
@@ -54,7 +59,7 @@ class Waiting:
             server.route("GET", STATUS_PATH, report.answer)
         self._fallbacks: Final = {server: server.router.fallback for server in ports.probed}
         for server in ports.probed:
-            server.router.fallback = self._answer
+            server.router.fallback = self._answer_client if server in ports.for_clients else self._answer
         self._timer = asyncio.get_running_loop().call_later(_CHECK_SECONDS, self._check, 1)
 
     def end(self) -> None:
@@ -79,8 +84,22 @@ class Waiting:
         """Return what the member waits for, in words that any caller may see."""
         node = self._report.node
         usual = "The member waits for a quorum" if node and not node.position.leader else "The member starts"
-        problems = [one for one in self._report.problems.current() if one.kind not in EXPIRY_KINDS]
-        return "; ".join(f"{one.summary} (problem {one.kind})" for one in problems) or usual
+        return "; ".join(f"{one.summary} (problem {one.kind})" for one in self._problems()) or usual
+
+    def _problems(self) -> list[Finding]:
+        return [one for one in self._report.problems.current() if one.kind not in EXPIRY_KINDS]
+
+    def _answer_client(self, request: HttpRequest) -> HttpResponse:
+        """Answer at the console's addresses with a line for the cause, and paragraphs for the remedies.
+
+        That is only what ``/self-repair`` tells any caller at the same ports. A port for metrics has neither.
+        """
+        if request.path != "/" and not request.path.startswith("/console"):
+            return self._answer(request)
+        problems = self._problems()
+        causes = [one.obstacle.meaning.format("another member") for one in problems if one.obstacle]
+        headline = ": ".join((self._summary(), *causes))
+        return error_response(503, "\n\n".join((f"{headline}.", *(one.advice for one in problems), _DETAILS)))
 
     def _answer(self, request: HttpRequest) -> HttpResponse:
         """Answer a request that has no route yet. Once there is a node, it answers the probes itself."""
