@@ -40,8 +40,9 @@ def test_the_space_follows_a_small_store(page: Page, kvorum: Member) -> None:
     page.goto(kvorum.url)
     expect(page.locator("space-picture")).to_contain_text("The store has no keys")
     with Client(kvorum.endpoint) as client:
-        for name in "ab":
-            client.put(f"reports/{name}", bytes(200_000))
+        client.put("first/key", "small")  # the database keeps its size
+        expect(page.locator("space-picture")).to_contain_text("first/")
+        client.put("reports/a", "small")
 
     def has_reports() -> bool:
         page.clock.fast_forward(5000)

@@ -26,7 +26,7 @@ async def survey(call: PageCall) -> AsyncGenerator[Answer]:
     - ``is_partial``: whether the user may read only some of the keys.
     - ``crowded``: the prefixes with very many keys, as the ``rows`` of ``sizes``.
     - ``other_data``: without a prefix, the ``kind``, ``records`` and ``size_bytes`` of what is not a key.
-    - ``age_seconds``: a result is used again for a multiple of its time, unless ``fresh`` is set.
+    - ``age_seconds``: a result with keys is used again for a multiple of its time, unless ``fresh`` is set.
     """
     branch, separator = call.data("prefix", b""), call.data("separator", b"/")
     parts = await readable_parts(call.client, call.user.account, prefix(branch))
@@ -52,7 +52,7 @@ async def survey(call: PageCall) -> AsyncGenerator[Answer]:
         "crowded": [_row(usage, space.has_history) for usage in found.crowded],
     }
     now = time.monotonic()
-    if len(branch) + len(separator) <= limits.SURVEY_KEY_BYTES:
+    if total and len(branch) + len(separator) <= limits.SURVEY_KEY_BYTES:
         surveys.pop(question, None)
         keep_seconds = min(limits.SURVEY_REST_FACTOR * (now - began), limits.SURVEY_KEPT_SECONDS)
         surveys[question] = KeptResponse(answer, now, now + keep_seconds)

@@ -3,6 +3,7 @@
 import { CLUSTER, failure, logOut } from "./lib/api.js";
 import { button, h, redraw, select } from "./lib/dom.js";
 import { discardDrafts, mayDiscard } from "./lib/drafts.js";
+import { isRoot } from "./lib/permissions.js";
 import { currentRoute, link } from "./lib/router.js";
 import { texts } from "./texts/common.js";
 
@@ -13,6 +14,7 @@ const GROUPS = {
   coordination: ["leases", "locks"],
   cluster: ["members", "raft", "charts", "users"],
 };
+const ONLY_FOR_ROOT = ["clients", "slow", "audit"];
 
 const header = document.querySelector("header");
 
@@ -33,7 +35,7 @@ export function drawSidebar(clusters, about) {
     header,
     h("h1", {}, h("img", { src: "icon.svg", alt: "" }), texts.product),
     clusters.length > 1 ? clusterChoice(clusters) : h("span", { class: "cluster" }, clusters),
-    about && h("nav", {}, Object.keys(GROUPS).flatMap(group)),
+    about && h("nav", {}, Object.keys(GROUPS).flatMap((name) => group(name, about))),
     h(
       "div",
       { class: "settings" },
@@ -50,11 +52,12 @@ function revealCurrent() {
   header.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
 }
 
-function group(name) {
+function group(name, about) {
+  const pages = GROUPS[name].filter((page) => isRoot(about) || !ONLY_FOR_ROOT.includes(page));
   const current = pageOf(currentRoute());
   const tab = (page) =>
     link({ page }, { name: page, "aria-current": page === current && "page" }, texts.pages[page]);
-  return [h("span", { class: "group" }, texts.groups[name]), ...GROUPS[name].map(tab)];
+  return [h("span", { class: "group" }, texts.groups[name]), ...pages.map(tab)];
 }
 
 /** Return the list of clusters. A choice loads the page again, so that no edit reaches another cluster. */

@@ -2,6 +2,7 @@
 
 import { Component, copyButton, errorBox, fill, h, pageHeading, prose, redraw } from "../lib/dom.js";
 import { LiveStatus, repeat } from "../lib/live.js";
+import { isRoot } from "../lib/permissions.js";
 import { link } from "../lib/router.js";
 import { texts } from "../texts/diagnosis.js";
 import { hint, loadTable, problemsOf, REFRESH_MS, refusal } from "./parts.js";
@@ -19,6 +20,12 @@ export default class OverviewPage extends Component {
   #clients = h("div", { class: "stack" }, hint(texts.loading));
   /** By element: what it shows. Drawing that again would end a selection, for example in a command. */
   #drawn = new Map();
+  #isRoot;
+
+  constructor(about) {
+    super();
+    this.#isRoot = isRoot(about);
+  }
 
   start() {
     this.className = "page";
@@ -28,7 +35,7 @@ export default class OverviewPage extends Component {
       { class: "bar" },
       h("h3", { class: "gap" }, texts.busiest),
       clientsStatus,
-      link({ page: "clients" }, {}, texts.allClients),
+      this.#isRoot && link({ page: "clients" }, {}, texts.allClients),
     );
     fill(
       this,
@@ -81,7 +88,8 @@ export default class OverviewPage extends Component {
       quota && h("progress", { value: quota.used_bytes, max: quota.bytes, "aria-label": texts.quota }),
       hint(quota ? texts.quotaUse(quota) : texts.noQuota),
     );
-    if (members.length) this.#space.follow(Math.max(...members.map(({ used_bytes: used }) => used)));
+    const usedBytes = Math.max(...members.map(({ used_bytes: used }) => used));
+    if (members.length) this.#space.follow(usedBytes, report.revision);
   }
 }
 

@@ -10,7 +10,7 @@ import { hint } from "./parts.js";
 
 /** A larger store is measured only on request. With etcd, that reads all its values. */
 const UNASKED_BYTES = 256 * 1024 * 1024;
-/** Up to this size, a store is measured again when its size has changed, but only after this pause. */
+/** Up to this size, a store is measured again when it has changed, but only after this pause. */
 const [FOLLOWED_BYTES, PAUSE_MS] = [16 * 1024 * 1024, 15_000];
 const SHOWN_PREFIXES = 12;
 const SHOWN_KEYS = 3;
@@ -20,8 +20,9 @@ export class SpacePicture extends Component {
   #content = h("div", { class: "stack" }, hint(texts.loading));
   #problem = h("div");
   #age = new DataAge();
-  /** The size of the store, and the time, at the last measurement that began by itself. */
+  /** The state of the store, and the time, at the last measurement that began by itself. */
   #last = null;
+  #isEmpty = false;
 
   start() {
     this.className = "card stack";
@@ -33,15 +34,16 @@ export class SpacePicture extends Component {
     );
   }
 
-  /** Measure a store of this size if that is due. */
-  follow(usedBytes) {
-    const last = this.#last;
-    const hasChanged = usedBytes !== last?.usedBytes || this.#problem.hasChildNodes();
-    const isDue = !last || (hasChanged && usedBytes <= FOLLOWED_BYTES && Date.now() > last.time + PAUSE_MS);
+  /** Measure the store if that is due. A small write changes only its revision, and a compaction only its size. */
+  follow(usedBytes, revision) {
+    const [last, state] = [this.#last, `${usedBytes} ${revision}`];
+    const hasChanged = state !== last?.state;
+    const isOutdated = (hasChanged && usedBytes <= FOLLOWED_BYTES) || this.#problem.hasChildNodes();
+    const isDue = !last || (hasChanged && this.#isEmpty) || (isOutdated && Date.now() > last.time + PAUSE_MS);
     if (!isDue || this.#button.disabled) return;
-    this.#last = { usedBytes, time: Date.now() };
+    this.#last = { state, time: Date.now() };
     if (usedBytes <= UNASKED_BYTES) this.#measure(false);
-    else if (this.#age.hidden) fill(this.#content, hint(texts.largeStore));
+    else if (this.#age.hidden || this.#isEmpty) fill(this.#content, hint(texts.largeStore));
   }
 
   /** The former picture stays, with its age, until there is a new one. */
@@ -54,6 +56,7 @@ export class SpacePicture extends Component {
         fill(this.#problem, bar && h("progress", bar));
         if (bar) continue;
         fill(this.#content, picture(space));
+        this.#isEmpty = !sizeOf(space.total);
         this.#age.show(began - 1000 * space.age_seconds);
         if (space.age_seconds) this.#last = { time: began }; // an earlier result may lack the change
       }
@@ -72,7 +75,7 @@ const sizeOf = (usage) => usage.current_bytes + (usage.history_bytes ?? 0);
 function picture(space) {
   const whole = sizeOf(space.total);
   const others = space.other_data.length > 0 && hint(texts.otherData(space.other_data));
-  if (!whole) return [hint(texts.noKeys), others];
+  if (!whole) return [hint(space.is_partial ? texts.noReadableKeys : texts.noKeys), others];
   const least = space.prefixes.map(sizeOf).sort((one, other) => other - one)[SHOWN_PREFIXES - 1] ?? 0;
   const prefixes = space.prefixes.filter((usage) => sizeOf(usage) >= least).slice(0, SHOWN_PREFIXES);
   const notes = [!space.has_history && texts.withoutHistory, space.is_partial && texts.partial];

@@ -52,6 +52,7 @@ export const texts = {
   measure: "Measure",
   largeStore: "The store is large, so the console measures it only when you ask.",
   noKeys: "The store has no keys.",
+  noReadableKeys: "There are no keys that this user may read.",
   current: "Current values",
   history: "History",
   spaceOf: (usage) => bytes(usage.current_bytes + (usage.history_bytes ?? 0)),
