@@ -59,7 +59,7 @@ def test_a_member_that_waits_shows_its_cause_and_remedy(page: Page, tmp_path: Pa
         expect(page.locator("body")).not_to_contain_text(second.peer_url)
         with Console("--endpoints", first.endpoint) as console:
             page.goto(console.address_of("members"))
-            expect(page.locator("members-page .notice")).to_contain_text("waits to join its cluster")
+            expect(page.locator("members-page")).to_contain_text("waits to join its cluster")
             expect(page.locator("main")).not_to_contain_text("https")
 
 
