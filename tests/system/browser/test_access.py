@@ -110,7 +110,6 @@ def test_a_certificate_has_the_actions_of_its_user(
         root.roles.grant("app", prefix("shared/"), "read")
         grant(root, 1, "app/1")
         grant(root, 2, "shared/2")
-        grant(root, 3, "secret/3")
         grant(root, 4, "app/4", "shared/4")
         root.users.enable_auth()
         page.goto(roots.address_of("members"))
@@ -135,6 +134,10 @@ def test_a_certificate_has_the_actions_of_its_user(
         press(page, "Revoke")
         confirm(page, "Revoke", "app/1")
         expect(page.get_by_text("0001 was revoked")).to_be_visible()
+        expect(buttons).to_have_text(["Find"])
+        grant(root, 3, "secret/3")
+        page.goto(apps.address_of("leases?lease=3"))
+        expect(page.get_by_role("heading", name="Lease 0000000000000003")).to_be_visible()
         expect(buttons).to_have_text(["Find"])
 
 
