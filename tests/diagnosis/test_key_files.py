@@ -168,3 +168,7 @@ def test_files_that_say_what_they_hold():
 def test_a_mistake_is_named(text, cause):
     with pytest.raises(KeyFileError, match=cause):
         read(text, encoding="text")
+
+
+def test_one_japanese_character_is_no_typed_word():
+    assert KeyFile(RECORD.replace("MQ==", "5pel").encode(), ImportChoices()).values == {b"a": "日".encode()}

@@ -324,14 +324,15 @@ def _refuse_typed_text(record: dict[str, Any], encoding: str, key: bytes, value:
         if text and _looks_typed(text, data):
             what = f"the {name} {text!r:.140} in {place} may be typed text or Base64"
             raise KeyFileError(f"{what}{_how_to_type(text)}", "base64")
-    if "crc32" in record and encoding == "base64":
+    if "crc32" in record and (encoding == "base64" or record.keys() & {"key_base64", "value_base64"}):
         raise KeyFileError(f"{place} was changed after its export, and may not be Base64", "base64")
 
 
 def _looks_typed(text: str, data: bytes) -> bool:
     """Return whether a person may have meant ``text`` itself, and not the ``data`` that it is in Base64."""
     if _WORD.fullmatch(text):  # some decode to printable nonsense: "file" to "~)^"
-        return not _PLAIN.fullmatch(data)
+        is_cjk = text[0].isdigit() and data.decode(errors="replace").isalpha()  # "5pel" is one character
+        return not (_PLAIN.fullmatch(data) or is_cjk)
     if not _TOKEN.fullmatch(text):
         return b64encode(data).decode() != text  # no program pads like "key="
     with suppress(UnicodeDecodeError):

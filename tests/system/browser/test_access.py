@@ -10,11 +10,13 @@ from kvorum.client import Client, EtcdError, Tls, prefix
 from kvorum.proto import rpc_pb2 as pb
 from tests.conftest import StartMember
 from tests.console.operating import CHEAP_PASSWORDS, enable_reader, grant
+from tests.console.stores import put_keys
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.clients.console import Console, console_of
 from tests.support.cluster import forming
 from tests.support.process import Member, Program
+from tests.system.browser.keys.test_bulk import preview_rename
 from tests.system.browser.steps import check_layouts, expect, log_in, open_page, press
 from tests.system.browser.test_operations import confirm, type_passwords
 
@@ -161,3 +163,23 @@ def test_the_alarm_corrupt_is_explained_and_disarmed(page: Page, kvorum: Member)
         confirm(page, "Disarm", "This repairs nothing")
         expect(page.locator(".outcome")).to_have_text("The alarm CORRUPT was disarmed.")
         client.put("key", "accepted")
+
+
+def test_the_link_to_undo_outlasts_the_login_of_a_new_tab(page: Page, start_member: StartMember) -> None:
+    member = start_member(process.kvorum(), flags=CHEAP_PASSWORDS)
+    enable_reader(member.endpoint)
+    with (
+        Console("--endpoints", member.url) as console,
+        Client(member.endpoint, user="root", password="secret") as root,
+    ):
+        put_keys(root, "a/", 150)
+        page.goto(console.address_of("keys"))
+        log_in(page, "root", "secret")
+        preview_rename(page)
+        press(page, "Rename 150 keys")
+        with page.context.expect_page() as opened:
+            page.get_by_role("link", name="this link").click()
+        log_in(opened.value, "root", "secret")
+        press(opened.value, "Revert 300 keys")
+        expect(opened.value.locator("dialog h3")).to_have_text(["Reverted 300 keys"])
+        assert root.count(prefix("a/")) == 150

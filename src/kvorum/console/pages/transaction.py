@@ -10,13 +10,26 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Literal, final
 
 from kvorum.base.golang import MAX_INT64
-from kvorum.client import Delete, DeleteResult, EtcdError, Get, KeyValues, Operation, Put, Txn, exists, prefix
+from kvorum.client import (
+    Delete,
+    DeleteResult,
+    EtcdError,
+    Get,
+    KeyValues,
+    Operation,
+    PermissionDeniedError,
+    Put,
+    Txn,
+    exists,
+    prefix,
+)
 from kvorum.client.keys import intended
 from kvorum.client.operations import Comparison, Subject
 from kvorum.console import limits
 from kvorum.console.calls import Answer, CallArguments, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.pages.keys.tree import previewed
+from kvorum.diagnosis.key_changes import is_too_large
 
 type _Target = Literal["value", "version", "create_revision", "mod_revision", "lease"]
 _TARGETS: Final[tuple[_Target, ...]] = ("value", "version", "create_revision", "mod_revision", "lease")
@@ -152,6 +165,11 @@ async def run(call: PageCall) -> Answer:
     except EtcdError as error:
         if _RESPONSE_TOO_LARGE.search(error.message):
             raise ConsoleError("uncertain", error.message) from None
+        is_refused = is_too_large(error) or isinstance(error, PermissionDeniedError)
+        if is_refused and any(step.may_create for step in draft.then + draft.otherwise):
+            error.message += (
+                "; to keep a lease, a put reads its key and has its value twice, so try the lease None"
+            )
         raise
     results = [_result(one, len(done.results)) for one in done.results]
     return {"succeeded": done.succeeded, "revision": done.revision, "results": results}

@@ -139,19 +139,22 @@ def test_an_undo_spares_what_has_changed_since(is_later: bool, page, console, cl
     address = page.get_by_role("link", name="this link").evaluate("(link) => link.href")
     changed = {"a/0005": "again", "b/0007": "new", "b/0149": "v"}
     client.txn(then=[Put(*item) for item in changed.items()])
+    paired = {f"{side}/{key[2:]}" for key in changed for side in "ab"}
     if is_later:
         page.goto("about:blank")
         page.goto(address)
     else:
         press(page, "Undo…")
     page.get_by_label("List").select_option("changed_since")
-    expect(page.locator("dialog td:first-child")).to_have_text(list(changed))
+    expect(listed := page.locator("dialog td:first-child")).to_have_count(len(paired))
+    assert set(listed.all_inner_texts()) == paired
     if is_later:
         box(page, "Also revert keys that have changed since, and lose those changes").check()
         press(page, "Preview")
-    press(page, f"Revert {300 if is_later else 297} keys")
-    expect(page.locator("dialog h3")).to_have_text([f"Reverted {300 if is_later else 297} keys"])
-    assert store(client) == (before if is_later else before | changed)
+    press(page, f"Revert {300 if is_later else 294} keys")
+    expect(page.locator("dialog h3")).to_have_text([f"Reverted {300 if is_later else 294} keys"])
+    kept = {key: value for key, value in before.items() if key not in paired} | {"b/0005": "v"}
+    assert store(client) == (before if is_later else kept | changed)
 
 
 def test_a_part_of_a_deletion_is_not_called_the_whole(page: Page, console: Console, client: Client) -> None:

@@ -113,6 +113,20 @@ def test_a_new_key_does_not_bring_its_directory_back(page: Page, console: Consol
     assert v2_get(member, "/ending") is None
 
 
+def test_a_name_with_a_slash_does_not_bring_its_directory_back(
+    page: Page, console: Console, member: Member
+) -> None:
+    v2_set(member, "/outer/inner", dir="true", ttl=900)
+    open_path(page, "/outer", console)
+    press(page, "New key")
+    page.get_by_label("Name", exact=True).fill("inner/late")
+    press(page, "Review and save")
+    expect(page.locator("dialog")).to_contain_text("/outer/inner")
+    v2_set(member, "/outer/inner", dir="true", ttl=1, prevExist="true")
+    press(page, "Save")
+    expect(page.locator("dialog")).to_contain_text("the directory has expired")
+
+
 def test_control_characters_are_edited_in_hexadecimal(page: Page, console: Console, member: Member) -> None:
     v2_set(member, "/control", value="\0\r")
     open_path(page, "/control", console)

@@ -18,6 +18,8 @@ from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
 from hashlib import blake2b
+from itertools import takewhile
+from operator import eq
 from typing import Final
 
 from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValue, PermissionDeniedError
@@ -208,7 +210,7 @@ async def plan_revert(call: PageCall) -> AsyncGenerator[Answer]:
 async def plan_undo(call: PageCall) -> AsyncGenerator[Answer]:
     """Yield the preview that undoes a change. Without ``overwrites``, it skips keys that have changed since.
 
-    The change is the ``rows`` of a batch with their ``revision``, or else what the history has for the
+    The change is the ``rows`` of a batch, or else what the history has for the
     ``selected`` keys. Its transactions are in ``spans``, from ``bulk_write.py``. A span may also have the
     writes of others, so a change that has ``only_deletions`` says that.
     """
@@ -220,17 +222,29 @@ async def plan_undo(call: PageCall) -> AsyncGenerator[Answer]:
         after = bisect_right(spans, revision, key=lambda span: span[0])
         return after > 0 and revision <= spans[after - 1][1]
 
+    old, left, sources = spans[0][0] - 1, {}, dict[bytes, bytes]()
     if "rows" in call:
-        old, left = call.revision("revision"), {}
         for change in map(change_in, call.objects("rows", limits.BATCH_KEYS)):
             left[change.key] = None if change.kind == DELETE else _digest(change.value, change.lease)
-            left |= {change.source: None} if change.source else {}
+            if change.source:
+                left[change.source], sources[change.key] = None, change.source
     else:
-        old, left = spans[0][0] - 1, await _left_in_history(call, spans[0][0], spans[-1][1], is_own)
+        left, sources = await _left_in_history(call, spans[0][0], spans[-1][1], is_own)
+
+    def has_changed(key: bytes, now: KeyValue | None) -> bool:
+        is_as_left = left[key] == (now and _digest(now.value, now.lease))
+        return not (is_as_left and (not now or is_own(now.mod_revision)))
+
+    # Undoing half of a rename would delete the only copy of a value, or bring back one that was deleted.
+    paired = sorted({*sources, *sources.values()})
+    changed = {key for key in paired if left[key] is not None}
+    if paired:
+        async for kv in _find(call.client, paired, await current_revision(call.client, paired[0])):
+            (changed.add if has_changed(kv.key, kv) else changed.discard)(kv.key)
+    changed.update(*(pair for pair in sources.items() if not changed.isdisjoint(pair)))
 
     def is_spared(key: bytes, now: KeyValue | None) -> bool:
-        is_as_left = left[key] == (now and _digest(now.value, now.lease))
-        return not call.flag("overwrites") and not (is_as_left and (not now or is_own(now.mod_revision)))
+        return not call.flag("overwrites") and (key in changed or has_changed(key, now))
 
     if keys := sorted(left):
         async for batch in _reverted(call, keys[0], old, partial(_find, call.client, keys), is_spared):
@@ -243,9 +257,13 @@ def _digest(value: bytes, lease: int) -> bytes:
 
 async def _left_in_history(
     call: PageCall, first: int, last: int, is_own: Callable[[int], bool]
-) -> dict[bytes, bytes | None]:
-    """Return the digest with which a change has left each key, or None for a key that it has deleted."""
+) -> tuple[dict[bytes, bytes | None], dict[bytes, bytes]]:
+    """Return the digest with which a change has left each key, or None if it has deleted it.
+
+    The second result has the original of each key that was renamed.
+    """
     left: dict[bytes, bytes | None] = {}
+    by_revision: defaultdict[int, list[bytes]] = defaultdict(list)
     only_deletions = call.flag("only_deletions")
     for keys in SelectedKeys(call).ranges:
         if last > await current_revision(call.client, keys.start):
@@ -254,7 +272,21 @@ async def _left_in_history(
             async for events in answers:
                 for kv in (event.kv for event in events if is_own(event.kv.mod_revision)):
                     left.setdefault(kv.key, _digest(kv.value, kv.lease) if kv.version else None)
-    return left
+                    by_revision[kv.mod_revision].append(kv.key)
+    sources: dict[bytes, bytes] = {}
+    for written in map(sorted, by_revision.values()):
+        put, deleted = [key for key in written if left[key]], [key for key in written if not left[key]]
+        # A rename replaces a prefix, so its keys keep their order and what follows the prefix.
+        pairs = list(zip(put, deleted, strict=False))
+        if len(put) == len(deleted) and len({_prefixes(*pair) for pair in pairs}) == 1:
+            sources.update(pairs)
+    return left, sources
+
+
+def _prefixes(first: bytes, second: bytes) -> tuple[bytes, bytes]:
+    """Return two keys without the end that they have in common."""
+    common = sum(takewhile(bool, map(eq, reversed(first), reversed(second), strict=False)))
+    return first[: len(first) - common], second[: len(second) - common]
 
 
 async def _reverted(

@@ -253,7 +253,7 @@ export class ChangeDialog {
         const written = rows.filter(({ key }) => !left.has(key)).map(withoutOldValue);
         // A batch without an answer may be in any later revision.
         const { spans = [{ first: revision + 1, last: Number.MAX_SAFE_INTEGER }] } = batch;
-        if (spans.length) yield* stream("plan_undo", { ...fields, rows: written, revision, spans }, signal);
+        if (spans.length) yield* stream("plan_undo", { ...fields, rows: written, spans }, signal);
       }
     }
     undoDialog(read, () => this.#close());

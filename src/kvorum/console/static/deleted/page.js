@@ -3,7 +3,7 @@
 import { restoreDeletion } from "../bulk/actions.js";
 import { recordedDeletion } from "../bulk/deletions.js";
 import { bulkWrites, undoEarlierChange } from "../bulk/dialog.js";
-import { call, CallError, failure } from "../lib/api.js";
+import { CallError, call, failure, refusals } from "../lib/api.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import {
@@ -27,6 +27,9 @@ import { mayWrite } from "../lib/permissions.js";
 import { texts } from "../texts/deleted.js";
 import { diffView } from "../values/diff-view.js";
 import { previewOf } from "../values/preview.js";
+
+/** The change of a link whose dialog has given way to the login, as in each new tab. */
+let interruptedUndo = "";
 
 export default class DeletedPage extends Component {
   #about;
@@ -52,8 +55,10 @@ export default class DeletedPage extends Component {
   }
 
   show({ prefix, until, undo }) {
+    [undo, interruptedUndo] = [undo || interruptedUndo, ""];
     if (undo) {
       navigate({ undo: "" }, { replace: true });
+      refusals.addEventListener("login", () => (interruptedUndo = undo), { once: true });
       return undoEarlierChange(undo);
     }
     this.#prefix.value = showKey(prefix);

@@ -1,5 +1,6 @@
 // Creates, changes and deletes v2 keys. Each write compares the index of the node that its dialog has shown.
 
+import { stream } from "../lib/api.js";
 import { parseKey, showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { button, checkbox, codeInput, field, fill, h, warning } from "../lib/dom.js";
@@ -84,6 +85,23 @@ export class NodeEditor extends HTMLElement {
     return [this.#name, this.#ttl].some(isTyped) || this.#input.value !== (this.#opened?.value ?? "");
   }
 
+  /** Return the directory that a new node needs, and the one with which it expires. Its name may have slashes. */
+  async #placeOf(key) {
+    const [open, parent] = [directoryPath(this.#path), parentOf(key)];
+    const usual = expiringDirectory(this.#path, this.#latest);
+    if (parent === open) return [open, usual];
+    const reading = new AbortController();
+    try {
+      const fields = { ...session.login, key: parent };
+      const { value: found } = await stream("v2_node", fields, reading.signal).next();
+      return [found.node ? parent : open, expiringDirectory(parent, found) ?? usual];
+    } catch {
+      return [open, usual]; // the user may have a permission for only the new key
+    } finally {
+      reading.abort();
+    }
+  }
+
   async #review() {
     const [isNew, isDirectory, { value }] = [this.#isNew, this.#isDirectory, this.#input];
     if (value === null) return fill(this.#problem, warning(texts.invalidHex));
@@ -95,9 +113,8 @@ export class NodeEditor extends HTMLElement {
     const ttl = (!keeps_ttl && this.#ttl.valueAsNumber) || null;
     const fields = { key, value, ttl, keeps_ttl, is_directory: isDirectory, modified: base?.modified ?? 0 };
     if (isDirectory && base) fields.expiration = base.expiration ?? "";
-    const above = isNew ? expiringDirectory(this.#path, this.#latest) : this.#latest.above;
-    const directory = isNew ? directoryPath(this.#path) : parentOf(key);
-    if (!base && directory !== "/") Object.assign(fields, { directory, expiring: above?.path });
+    const [directory, above] = isNew ? await this.#placeOf(key) : [parentOf(key), this.#latest.above];
+    if (!base) Object.assign(fields, { directory: directory === "/" ? undefined : directory, expiring: above?.path });
     const expiry = keeps_ttl ? texts.sameExpiry(base.expiration) : texts.expiry(ttl);
     const content = [
       replacementWarning(base),
