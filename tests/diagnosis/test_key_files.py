@@ -84,7 +84,20 @@ def test_the_user_decides_what_a_file_leaves_open(text, choice, answer, values):
 
 @pytest.mark.parametrize(
     "typed",
-    ["blue", "true", "8080", "3600", "168h", "file", "None", "/usr/bin", "Server01", "key=", "c0ffee42" * 17],
+    [
+        "blue",
+        "true",
+        "8080",
+        "6443",
+        "3600",
+        "168h",
+        "file",
+        "None",
+        "/usr/bin",
+        "Server01",
+        "key=",
+        "c0ffee42" * 17,
+    ],
 )
 def test_text_in_place_of_base64_needs_a_decision(typed):
     binary = KeyValue(key=b"a", value=b"\xff", mod_revision=2)

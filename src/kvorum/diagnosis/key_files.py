@@ -331,7 +331,8 @@ def _refuse_typed_text(record: dict[str, Any], encoding: str, key: bytes, value:
 def _looks_typed(text: str, data: bytes) -> bool:
     """Return whether a person may have meant ``text`` itself, and not the ``data`` that it is in Base64."""
     if _WORD.fullmatch(text):  # some decode to printable nonsense: "file" to "~)^"
-        is_cjk = text[0].isdigit() and data.decode(errors="replace").isalpha()  # "5pel" is one character
+        # "5pel" is one Japanese character.
+        is_cjk = text[0].isdigit() and not text.isdigit() and data.decode(errors="replace").isalpha()
         return not (_PLAIN.fullmatch(data) or is_cjk)
     if not _TOKEN.fullmatch(text):
         return b64encode(data).decode() != text  # no program pads like "key="

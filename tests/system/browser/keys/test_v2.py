@@ -119,7 +119,7 @@ def test_a_name_with_a_slash_does_not_bring_its_directory_back(
     v2_set(member, "/outer/inner", dir="true", ttl=900)
     open_path(page, "/outer", console)
     press(page, "New key")
-    page.get_by_label("Name", exact=True).fill("inner/late")
+    page.get_by_label("Name", exact=True).fill("inner/new/late")
     press(page, "Review and save")
     expect(page.locator("dialog")).to_contain_text("/outer/inner")
     v2_set(member, "/outer/inner", dir="true", ttl=1, prevExist="true")

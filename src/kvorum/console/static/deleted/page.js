@@ -58,8 +58,11 @@ export default class DeletedPage extends Component {
     [undo, interruptedUndo] = [undo || interruptedUndo, ""];
     if (undo) {
       navigate({ undo: "" }, { replace: true });
-      refusals.addEventListener("login", () => (interruptedUndo = undo), { once: true });
-      return undoEarlierChange(undo);
+      undoEarlierChange(undo);
+      const keep = () => (interruptedUndo = undo);
+      refusals.addEventListener("login", keep);
+      const forget = () => refusals.removeEventListener("login", keep);
+      return document.querySelector("dialog.bulk").addEventListener("close", forget);
     }
     this.#prefix.value = showKey(prefix);
     this.#until.value = revisionIn(until) || "";

@@ -87,19 +87,20 @@ export class NodeEditor extends HTMLElement {
 
   /** Return the directory that a new node needs, and the one with which it expires. Its name may have slashes. */
   async #placeOf(key) {
-    const [open, parent] = [directoryPath(this.#path), parentOf(key)];
+    const [open, reading] = [directoryPath(this.#path), new AbortController()];
     const usual = expiringDirectory(this.#path, this.#latest);
-    if (parent === open) return [open, usual];
-    const reading = new AbortController();
     try {
-      const fields = { ...session.login, key: parent };
-      const { value: found } = await stream("v2_node", fields, reading.signal).next();
-      return [found.node ? parent : open, expiringDirectory(parent, found) ?? usual];
+      for (let parent = parentOf(key); parent.length > open.length; parent = parentOf(parent)) {
+        const fields = { ...session.login, key: parent };
+        const { value: found } = await stream("v2_node", fields, reading.signal).next();
+        if (found.node) return [parent, expiringDirectory(parent, found) ?? usual];
+      }
     } catch {
-      return [open, usual]; // the user may have a permission for only the new key
+      // The user may have a permission for only the new key.
     } finally {
       reading.abort();
     }
+    return [open, usual];
   }
 
   async #review() {
