@@ -156,5 +156,5 @@ export async function deleteNode(path, { is_directory, modified, value }) {
 }
 
 function parentOf(path) {
-  return path.replace(/[^/]+\/?$/, "");
+  return path.replace(/[^/]+\/*$/, "");
 }
