@@ -43,7 +43,8 @@ def member_folders(directory: Path, members: Sequence[str], lifetime: timedelta)
     _check_absent([directory / name for name in hosts])
     files: dict[Path, bytes] = {}
     # A copy in a member's folder also counts, because the existing members would not trust a new CA.
-    has_cas = any(path.stem in _CA_OF.values() for path in find(directory, (".crt", ".key")))
+    found = find(directory, (".crt", ".key")) if is_dir(directory) else []
+    has_cas = any(path.stem in _CA_OF.values() for path in found)
     for port, ca_name in _CA_OF.items():
         if has_cas:
             authority = _read_authority(directory, ca_name)
