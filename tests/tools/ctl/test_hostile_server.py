@@ -148,6 +148,7 @@ role get a
 role list
 role grant-permission a read b
 role revoke-permission a b
+app add a b
 auth enable
 auth disable
 auth status

@@ -252,7 +252,8 @@ def test_each_command_that_etcdctl_lacks_has_a_case():
     groups = listed() & set(GROUPS)
     of_etcdctl = listed().union(*map(listed, groups))
     # The legacy commands are those of older releases of etcdctl. They work on files, and call no member.
-    assert {command.name for command in COMMANDS if not command.is_legacy} - of_etcdctl == set(CASES)
+    own = {command.name for command in COMMANDS if not command.is_legacy} - of_etcdctl
+    assert own == {*CASES, "app add"}  # that one needs TLS and a CA, so test_client_dir.py has its cases
 
 
 @pytest.mark.parametrize("proxy", ["kvorum", "etcd37"])

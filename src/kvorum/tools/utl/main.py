@@ -20,7 +20,6 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.presence import exists, is_dir, is_file
 from kvorum.base.urls import parse_urls
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
-from kvorum.config.settings import ConfigError
 from kvorum.features.archive.errors import ArchiveError
 from kvorum.member.migrate.member_folders import TakeoverError
 from kvorum.member.migrate.new_cluster import BumpError
@@ -45,6 +44,7 @@ from kvorum.tools.utl.examples import EXAMPLES
 from kvorum.tools.utl.piped_backup import backup_file, backup_name, is_piped
 from kvorum.tools.utl.reservation import describe, reserving
 from kvorum.tools.utl.setup.commands import HOST_COMMANDS, use_service
+lazy from kvorum.config.settings import ConfigError
 lazy from kvorum.features.archive.catalogue import Target
 lazy from kvorum.features.archive.names import cluster_of
 lazy from kvorum.tools.cli.typed_time import parse_time
@@ -70,7 +70,6 @@ _TROUBLE: Final = (
     DataDirError,
     BackupError,
     BumpError,
-    ConfigError,
     TakeoverError,
     BackendError,
     WalError,
@@ -116,6 +115,8 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int 
     except OSError as error:
         name = f"open {error.filename}: " if error.filename else ""
         raise CtlError(EXIT_ERROR, f"{name}{(error.strerror or str(error)).lower()}") from None
+    except ConfigError as error:  # apart from the others, because its import loads ssl
+        raise CtlError(EXIT_ERROR, str(error)) from None
     finally:
         restore()
 
