@@ -38,7 +38,7 @@ def test_each_setting_has_its_source(kvorum, tmp_path_factory):
         'name: "a" # variable ETCD_NAME',
         'data-dir: "a.etcd" # derived from other settings',
         "max-learners: 2 # flag --experimental-max-learners",
-        "backend-batch-interval: 100ms # default",
+        "backend-batch-interval: 1s # default",
         "enable-v2: true # default",
     }
     assert "nearest-variable: ETCD_LOG_LEVEL" in done.stderr

@@ -46,7 +46,7 @@ def test_defaults() -> None:
     assert [str(url) for url in config.listen_client_urls] == ["http://localhost:2379"]
     assert config.initial_cluster == "default=http://localhost:2380"
     assert config.quota_bytes == 2 << 30
-    assert config.backend_batch_interval == 100 * MILLISECOND
+    assert config.backend_batch_interval == SECOND
     assert config.grpc_keepalive_interval == 2 * HOUR
     assert config.max_concurrent_streams == (1 << 32) - 1
     assert config.request_timeout == 7 * SECOND

@@ -87,7 +87,7 @@ def rows() -> list[dict[str, str]]:
         return list(csv.DictReader(file))
 
 
-OTHER_DEFAULTS = {"enable-v2": "true"}
+OTHER_DEFAULTS = {"enable-v2": "true", "backend-batch-interval": "1s"}
 """Flags whose default is not etcd's, on purpose (docs/reference/differences.md)."""
 
 

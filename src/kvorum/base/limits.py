@@ -224,8 +224,9 @@ RAFT_MAX_UNCOMMITTED_SIZE: Final = 128 * 1024 * 1024
 and MAX_GAP_BETWEEN_APPLY_AND_COMMIT counts entries only)."""
 
 # --- mvcc ---------------------------------------------------------------------------------------------------
-BACKEND_BATCH_INTERVAL_SECONDS: Final = 0.1
-"""``--backend-batch-interval``: how long a change waits for its commit (etcd ``backend.go``)."""
+BACKEND_BATCH_INTERVAL_SECONDS: Final = 1.0
+"""``--backend-batch-interval``: how long a change waits for its commit, unless the next two limits come first
+(etcd: 0.1). The log has made it durable, and a commit costs ten pages and two syncs however small it is."""
 BACKEND_BATCH_LIMIT: Final = 10_000
 """``--backend-batch-limit``: operations in one commit (etcd ``backend.go``)."""
 MAX_COMMIT_BYTES: Final = 8 * 1024 * 1024

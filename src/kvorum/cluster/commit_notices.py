@@ -1,4 +1,4 @@
-"""Delays commit notices, which saves messages and wake-ups on both sides.
+"""Delays commit notices and drops needless heartbeats, which saves messages and wake-ups on both sides.
 
 A leader notifies its followers of a commit with an append without entries. The next append or heartbeat
 carries the same information. Only a follower whose own clients are waiting needs the notice at once, and such
@@ -7,13 +7,18 @@ and dropped if an append with entries follows. To Raft, a late or lost notice is
 
 That pays only while writes follow each other closely. Otherwise, the timer would cost the leader a wake-up,
 and watchers on the followers would wait for nothing.
+
+A periodic heartbeat is dropped if its follower was sent entries since the last one, and has acknowledged
+some, because both sides then know all that it would tell them. An idle follower responds only to every second
+heartbeat. So each side hears the other after at most two intervals, also if a disk stalls, while an election
+timeout has at least five.
 """
 
 from collections.abc import Sequence
 from math import inf
 from typing import Final, Protocol, final
 
-from kvorum.raft.types import MSG_APP, Message
+from kvorum.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_HEARTBEAT_RESP, Message
 from kvorum.runtime.timers import Timers
 
 COMMIT_NOTICE_SECONDS: Final = 0.002
@@ -48,7 +53,14 @@ class CommitNotices:
         self._noticed_at = -inf
         self._is_busy = False
         """Whether the last entries have followed a commit so soon that they could have carried its notice."""
-        self._timer_runs = False
+        self._timer_runs = self._has_just_responded = False
+        self._appended: Final[dict[int, bool]] = {}
+        """The followers that were sent entries since their last heartbeat, and whether they responded."""
+
+    def acknowledged_by(self, member_id: int) -> None:
+        """Record that a member has accepted an append."""
+        if member_id in self._appended:
+            self._appended[member_id] = True
 
     def awaited_by(self, member_id: int) -> None:
         """Record that a member has forwarded a proposal or a read, so that its clients may be waiting."""
@@ -63,6 +75,15 @@ class CommitNotices:
                 now = self._clock() if now == -inf else now
                 if self._holds(message, now):
                     continue
+            elif message.type == MSG_HEARTBEAT and not message.context:  # reads wait for one with a context
+                if self._appended.pop(message.to, False):
+                    continue
+            elif message.type == MSG_HEARTBEAT_RESP and not message.context:
+                self._has_just_responded = not self._has_just_responded
+                if not self._has_just_responded:
+                    continue
+            else:
+                self._has_just_responded = False
             at_once.append(message)
         if at_once:
             self._transport.send(at_once)
@@ -74,6 +95,7 @@ class CommitNotices:
         """Return whether an append is held. It replaces the one that was held for its follower."""
         if append.entries:
             self._is_busy = now - self._noticed_at <= _BUSY_SECONDS
+            self._appended.setdefault(append.to, False)
         else:
             self._noticed_at = now
             if self._is_busy and not self._is_awaited(append.to, now):

@@ -64,7 +64,7 @@ def _member() -> list[Flag]:
              "larger.", group),
         Flag("backend-bbolt-freelist-type", STRING, "map",
              "Format of bbolt's free list: map or array.", group),
-        Flag("backend-batch-interval", DURATION, "100ms", "Maximum time between database commits.", group),
+        Flag("backend-batch-interval", DURATION, "1s", "Maximum time between database commits.", group),
         Flag("backend-batch-limit", INT, "10000", "Maximum operations between database commits.", group),
         Flag("max-txn-ops", UINT, "128", "Maximum operations in one transaction.", group),
         Flag("max-request-bytes", UINT, "1572864", "Maximum size of a client's request.", group),

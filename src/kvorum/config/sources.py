@@ -15,7 +15,6 @@ from kvorum.base import limits
 from kvorum.base.golang import quote
 from kvorum.base.urls import Url
 from kvorum.config.feature_gates import FLAGS_OF_GATES, FeatureGates, setting
-from kvorum.config.file import ConfigFileError, parse_config_file
 from kvorum.config.flag_support import DEPRECATED, UNSUPPORTED
 from kvorum.config.flag_table import FLAGS, REMOVED, RENAMED_FLAGS, SETTINGS
 from kvorum.config.flags import IGNORED, Value, parse_command_line
@@ -26,6 +25,7 @@ from kvorum.config.typos import character_hint, yaml_hint
 from kvorum.runtime.system.regular_files import read_file
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.redaction import HIDDEN, shown_value
+lazy from kvorum.config.file import ConfigFileError, parse_config_file
 
 _ZERO_IS_DEFAULT: Final = (
     "snapshot-count", "snapshot-catchup-entries", "backend-batch-interval", "backend-batch-limit",

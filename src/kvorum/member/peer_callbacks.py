@@ -10,7 +10,7 @@ from typing import Final, final
 from kvorum.cluster.commit_notices import CommitNotices
 from kvorum.cluster.peer.gate import PeerGate
 from kvorum.cluster.peer.interfaces import SnapshotToSend
-from kvorum.raft.types import MSG_PROP, MSG_READ_INDEX, MSG_SNAP, Message
+from kvorum.raft.types import MSG_APP_RESP, MSG_PROP, MSG_READ_INDEX, MSG_SNAP, Message
 from kvorum.runtime import failpoint
 from kvorum.runtime.timers import pause
 from kvorum.server.driver import Driver
@@ -53,6 +53,8 @@ class PeerCallbacks:
         is_request = message.type == MSG_PROP or message.type == MSG_READ_INDEX
         if is_request and message.from_ in self.driver.node.cluster.members:  # the notices keep each sender
             self.notices.awaited_by(message.from_)
+        elif message.type == MSG_APP_RESP and not message.reject:
+            self.notices.acknowledged_by(message.from_)
         self.driver.receive(message, is_only_message)
 
     def is_removed(self, member_id: int) -> bool:

@@ -25,6 +25,7 @@ from kvorum.member.start.files import MemberFiles
 from kvorum.member.start.opening import Opening
 from kvorum.member.start.starting_member import StartingMember
 from kvorum.runtime.system.cpu_wait import waited_for_cpu
+from kvorum.server.checks.log_note import note_synced
 from kvorum.server.clocks.revision_clock import RevisionClock
 from kvorum.server.integrity import Cause
 from kvorum.server.observe.slow_syncs import SlowSyncs
@@ -86,6 +87,8 @@ class RunningNode:
         )
         self.driver = assemble(config, files, _node_options(config, starting), host, log)
         self.node = self.deleted_files.node = self.driver.node
+        self._noted = self.writer.synced
+        self.node.position.when_ticked.append(self._note_synced_log)
         self.deleted_files.peers = transport.connections
         transport.attach(self.driver)
         source = transport.callbacks.source
@@ -152,6 +155,15 @@ class RunningNode:
         self._catch_up_check.finish()
         node.position.integrity.update(Cause.CATCHING_UP, holds=False)
         await watch.wait_for_promotion()
+
+    def _note_synced_log(self, _now: float) -> None:
+        """Note how far the log is durable, unless that write could wait for a sync of the database."""
+        backend = self.files.store.backend
+        if self.writer.synced != self._noted and not backend.syncs.unsynced:
+            self._noted = self.writer.synced
+            if end := self.files.wal.end_at(*self._noted):
+                with suppress(OSError):  # the next commit reports a failing disk
+                    note_synced(backend.handle, end)
 
     async def _unless_failed(self, step: Callable[[], Awaitable[None]]) -> None:
         if not self._failed.done():

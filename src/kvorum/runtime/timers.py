@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
-from weakref import WeakKeyDictionary
 
 _EARLY_SECONDS: Final = 0.002
 """The loop rounds times to milliseconds, so a timer may fire this much before its time."""
@@ -12,6 +11,12 @@ _EXACT_SECONDS: Final = 1e-6
 """A smaller difference comes from the rounding of floats."""
 _SHIFT_SHARE: Final = 0.1
 """A period is shortened by at most this share, because some jobs measure time by counting their checks."""
+
+
+class Timer(Protocol):
+    """What ``call_later`` of an event loop returns."""
+
+    def cancel(self) -> None: ...
 
 
 class Timers(Protocol):
@@ -24,10 +29,6 @@ class Timers(Protocol):
         """Call ``callback`` after ``delay`` seconds."""
 
 
-_origins: Final[WeakKeyDictionary[Timers, float]] = WeakKeyDictionary()
-"""When the periods of each loop began. The members on one host thus do not act at the same moments."""
-
-
 def until_next_period(timers: Timers, seconds: float) -> float:
     """Return the delay for a job that runs at this interval.
 
@@ -36,9 +37,10 @@ def until_next_period(timers: Timers, seconds: float) -> float:
     multiples of their interval. A job that is behind such a boundary gets shorter delays until it is aligned.
     """
     now = timers.time()
-    elapsed = now - _origins.setdefault(timers, now)
+    # Each loop has its own origin, so that the members on one host do not act at the same moments.
+    origin: float = vars(timers).setdefault("_kvorum_origin", now)
     alignment = 1.0 if seconds == int(seconds) else seconds
-    behind = elapsed % alignment
+    behind = (now - origin) % alignment
     if behind >= alignment - _EARLY_SECONDS:
         behind -= alignment  # the timer fired just before a boundary, so the next delay is a little longer
     if abs(behind) <= _EXACT_SECONDS:

@@ -8,13 +8,14 @@ simulated one.
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, final
+from typing import Final, cast, final
 
 from kvorum.errors import ERR_STOPPED
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_PROP, Entry, Message, Snapshot
 from kvorum.runtime import failpoint
+from kvorum.runtime.timers import Timer, until_next_period
 from kvorum.server.apply_queue import ApplyQueue
 from kvorum.server.forwarded import ForwardedRequests
 from kvorum.server.node import Node
@@ -30,6 +31,11 @@ _TURN_HEARTBEATS: Final = 0.75
 """How much longer each further voter waits. Votes split only if a message takes longer than that."""
 _TURNS_PER_VOTER: Final = 2
 """A second turn is needed if the others still believed in the leader during the first."""
+_EARLIEST_TICK: Final = 0.85
+"""The heartbeat intervals between two ticks that messages of the leader cause."""
+_LATE_TICK: Final = 1.15
+_TICK_SPREAD: Final = 0.7
+"""The timer follows such a tick after 1.15 to 1.85 intervals. From 2 on, a new leader would seem late."""
 
 
 @final
@@ -61,6 +67,8 @@ class Driver:
         self._removed: Final = removed
         self._log: Final = log
         self._stopped = self._is_removed = False
+        self._timer: Timer | None = None
+        self._next_tick_with_leader = 0.0
 
     # --- messages from other members ---------------------------------------------------------------------
 
@@ -89,6 +97,8 @@ class Driver:
             self._loop.run_round()
         else:
             self._loop.schedule_round()
+        if (message.type == MSG_HEARTBEAT or message.type == MSG_APP) and message.term == self._raft.term:
+            self._tick_with_leader()
 
     def unreachable(self, member_id: int) -> None:
         """Record that the last message to a member could not be sent."""
@@ -215,7 +225,7 @@ class Driver:
             # Each member restarts before the downgrade ends. After that, members of the older release can
             # join, and would panic at the entry with the newer version.
             self.snapshots.drop_log(self.position.applied_index)
-        node.timers.call_later(node.options.heartbeat_seconds, self._tick)
+        self._set_timer(1.0)
         node.reconfigure.start()
         self._loop.schedule_round()
 
@@ -229,10 +239,29 @@ class Driver:
                 self._raft.tick()
             self._loop.schedule_round()
 
-    def _tick(self) -> None:
+    def _set_timer(self, heartbeats: float) -> None:
+        timers, seconds = self.node.timers, heartbeats * self.node.options.heartbeat_seconds
+        if self.position.is_leader:  # the periodic jobs then need no wake-up of their own
+            seconds = until_next_period(timers, seconds)
+        self._timer = cast("Timer", timers.call_later(seconds, self._tick))
+
+    def _tick(self, heartbeats_to_next: float = 1.0) -> None:
         if not self._stopped:
-            self.node.timers.call_later(self.node.options.heartbeat_seconds, self._tick)
+            self._set_timer(heartbeats_to_next)
             self._loop.run_or_stop_member(self._on_tick)
+
+    def _tick_with_leader(self) -> None:
+        """Tick on a message of the leader, because a wake-up for the timer would cost more than the tick.
+
+        The timer is then set so late that it fires only if the leader falls silent. This tick already counts
+        towards the election timeout, which thus stays the same. The delay differs among the members, because
+        they would otherwise tick together and split their votes.
+        """
+        now, timer = self.node.timers.time(), self._timer
+        if timer is not None and now >= self._next_tick_with_leader:
+            self._next_tick_with_leader = now + _EARLIEST_TICK * self.node.options.heartbeat_seconds
+            timer.cancel()
+            self._tick(_LATE_TICK + self.position.member_id % 997 / 997 * _TICK_SPREAD)
 
     def _on_tick(self) -> None:
         node = self.node
@@ -252,6 +281,7 @@ class Driver:
         node.reconfigure.tick(now)
         node.v2.tick(now)
         node.stalls.check_disk()
+        node.store.backend.count_uncommitted()
         node.store.commit_if_due(now)
         for listener in self.position.when_ticked:
             listener(now)

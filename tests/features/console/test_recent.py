@@ -19,12 +19,12 @@ class Recording:
         return self.seconds
 
     def call_later(self, delay: float, callback: Callable[[], None]) -> None:
-        assert delay == 1
+        assert delay == 5
         self.due.append(callback)
 
     def run(self, seconds: int) -> None:
-        for _ in range(seconds):
-            self.seconds += 1
+        for _ in range(seconds // 5):
+            self.seconds += 5
             self.due.pop()()
 
     def samples(self, run: int = 0, after_ms: int = 0) -> SamplesResponse:
@@ -43,8 +43,8 @@ def test_the_samples_of_one_hour_are_kept_and_sent_once() -> None:
 def test_a_pause_leaves_a_gap_and_a_stop_ends_the_timer() -> None:
     recording = Recording()
     recording.seconds += 100
-    recording.run(6)
-    assert [sample.uptime_ms for sample in recording.samples().samples] == [0, 101_000, 106_000]
+    recording.run(10)
+    assert [sample.uptime_ms for sample in recording.samples().samples] == [0, 105_000, 110_000]
     recording.recent.stop()
-    recording.run(1)
+    recording.run(5)
     assert not recording.due

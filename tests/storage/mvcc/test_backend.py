@@ -86,7 +86,7 @@ def test_an_entry_without_key_changes_still_advances_the_consistent_index(
     assert not store.commit_if_due(clock.now + 100)
     store.applied.index = 5
     assert not store.commit_if_due(clock.now)
-    assert store.commit_if_due(clock.now + 0.1)
+    assert store.commit_if_due(clock.now + 1)
     store.backend.abandon()
     store = Store.open(path_in(tmp_path), clock=clock)
     assert store.applied.index == 5
@@ -97,8 +97,8 @@ def test_commits_are_due_by_time_and_by_number(tmp_path: Path, clock: Clock) -> 
     seconds: list[float] = []
     store = Store.open(path_in(tmp_path), clock=clock, batch_limit=10, on_commit=seconds.append)
     put(store, b"k")
-    assert not store.commit_if_due(clock.now + 0.09)
-    assert store.commit_if_due(clock.now + 0.11)
+    assert not store.commit_if_due(clock.now + 0.9)
+    assert store.commit_if_due(clock.now + 1.01)
     for _ in range(9):
         put(store, b"k")
     assert not store.commit_if_due(clock.now)

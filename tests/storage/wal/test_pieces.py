@@ -8,11 +8,11 @@ import pytest
 
 from kvorum.features.scrub.log_files import LogFiles, check_log
 from kvorum.raft.types import ENTRY_CONF_CHANGE, Entry, HardState
+from kvorum.server.checks.log_note import LogNote
 from kvorum.storage.wal.content import BLOCK_BYTES, SegmentContent
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.entries import changes_among, count_dropped
 from kvorum.storage.wal.errors import CorruptWalError, WalError
-from kvorum.storage.wal.expected import LogEnd
 from kvorum.storage.wal.memdisk import MemoryDisk
 from kvorum.storage.wal.reader import LogReader
 from kvorum.storage.wal.record import ENTRY_TYPE, WalSnapshot
@@ -145,4 +145,4 @@ def test_no_reader_holds_a_segment_or_all_entries(tmp_path):
     with little_memory():
         with pytest.raises(CorruptWalError):
             read_log(folder)
-        assert SalvagedLog([path], LogEnd(), had_peers=False).last_index == 200
+        assert SalvagedLog([path], LogNote(), had_peers=False).last_index == 200

@@ -476,7 +476,7 @@ def test_a_database_from_another_time(copy: Copy) -> None:
     with Client(newer.endpoint) as client:
         assert client.range(b"new", b"new~").count == 30
     database_of(older).write_bytes(ahead)
-    assert "that were synced at the last stop are lost" in refusal(older)
+    assert "that were synced are lost" in refusal(older)
     update_note(str(database_of(older)), end=LogEnd(b"as after a crash"))
     said = refusal(older)
     assert "does not belong to the log" in said

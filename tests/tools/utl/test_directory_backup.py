@@ -189,7 +189,7 @@ def test_an_old_copy_of_the_log_is_refused(
         member.start()
     places = ("--data-dir", member.data_dir, "--wal-dir", tmp_path / "old log")
     done = kvorumutl("backup", *places, "--backup-dir", tmp_path / "backup")
-    cause = "does not belong to the log" if state == "running" else "synced at the last stop are lost"
+    cause = "does not belong to the log" if state == "running" else "synced are lost"
     assert (done.status, cause in done.stderr) == (1, True)
 
 

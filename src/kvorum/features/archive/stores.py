@@ -17,17 +17,17 @@ from functools import cache, partial
 from math import inf
 from pathlib import Path
 from typing import Final, Protocol, final
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import LOW_DISK_SHARE
 from kvorum.base.presence import is_dir
 from kvorum.features.archive import limits, s3_settings
 from kvorum.features.archive.errors import ArchiveError, StoreUnavailableError, is_panic
-from kvorum.features.archive.s3_causes import S3Cause, cause_of
 from kvorum.runtime.backoff import backoff
 from kvorum.runtime.system.disk_space import disk_space
 from kvorum.runtime.system.file_sync import sync_file, sync_path
+lazy from kvorum.features.archive.s3_causes import S3Cause, cause_of
 
 _URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):/*(.*)", re.DOTALL)
 _BUCKET: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
@@ -96,7 +96,7 @@ class FolderStore:
     """A folder. ``put`` does not create it, so that a missing mount does not send files to another disk."""
 
     def __init__(self, root: Path) -> None:
-        self.url = root.as_uri()
+        self.url = f"file://{quote(os.fsencode(root))}"  # ``as_uri`` would load urllib.request and email
         self.root: Final = root
 
     def create(self) -> None:

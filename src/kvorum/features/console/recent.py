@@ -63,12 +63,10 @@ class RecentPast:
     def _tick(self) -> None:
         if self._stopped:
             return
-        self._timers.call_later(until_next_period(self._timers, 1.0), self._tick)
-        now_ms = self._uptime_ms()
-        if not self._samples or now_ms - self._samples[-1][0] > SAMPLE_MS - 500:  # a timer may be early
-            sample = self._sample()
-            sample.uptime_ms = now_ms
-            self._samples.append((now_ms, SamplesResponse(samples=[sample]).SerializeToString()))
+        self._timers.call_later(until_next_period(self._timers, SAMPLE_MS / 1000), self._tick)
+        sample = self._sample()
+        sample.uptime_ms = self._uptime_ms()
+        self._samples.append((sample.uptime_ms, SamplesResponse(samples=[sample]).SerializeToString()))
 
 
 def take_sample(node: Node, fsyncs: Histogram, calls: RpcCounters) -> Sample:
@@ -87,7 +85,7 @@ def take_sample(node: Node, fsyncs: Histogram, calls: RpcCounters) -> Sample:
         read_latency=latency("Range"),
         write_latency=latency("Put", "DeleteRange", "Txn", "ReadonlyTxn"),
         fsync=_added([fsyncs]),
-        size=node.store.backend.size,
+        size=node.quota.size_bytes,
         size_in_use=node.store.backend.size_in_use,
         watchers=node.watch_hub.watchers,
     )

@@ -87,6 +87,13 @@ class Monitor:
             returning={**at_start.returning, **cluster.returning},
         )
 
+    def inputs(self) -> tuple[object, ...]:
+        """Return what changes with ``describe``. The periodic survey notices anything else."""
+        node, raft, since = self.node, self._parts.raft, self._transport.connections.active_since
+        log = raft.term, raft.last_index, raft.durable_index, raft.commit, node.position.applied_index
+        health = node.damage.cause, node.position.integrity.may_acknowledge, self.wants_vote
+        return log, health, node.position.leader, list(map(since, node.cluster.members))
+
     def _note(self, member_id: int, promise: Promise) -> None:
         if promise != self._seen.get(member_id):
             self._seen[member_id] = self._seen.get(member_id, promise).merged(promise)

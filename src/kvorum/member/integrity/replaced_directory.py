@@ -11,6 +11,8 @@ prefers the open ones only if the path leads to no data.
 
 import asyncio
 from contextlib import AsyncExitStack, closing, suppress
+from functools import partial
+from itertools import count
 from tempfile import TemporaryDirectory
 from typing import Final, NamedTuple, final
 
@@ -19,7 +21,6 @@ from kvorum.base.golang import human_bytes
 from kvorum.config.settings import Config
 from kvorum.member.integrity.deleted_files import DeletedFiles
 from kvorum.member.integrity.waiting import Waiting
-from kvorum.member.migrate.describe_files import describe_store
 from kvorum.member.start.opening import Opening
 from kvorum.net.sockets import ListenError
 from kvorum.runtime.helpers import process
@@ -30,8 +31,11 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.own_directory import Location, OwnDirectory, Replacement
 from kvorum.telemetry.problem_kinds import BACK_UP_BOTH, DELETED_FILES, IF_OTHER_FILES_ARE_WANTED, KINDS
 from kvorum.telemetry.problems import Problems
+lazy from kvorum.member.migrate.describe_files import describe_store
 
 _CHECK_SECONDS: Final = 1.0
+_ACCESS_CHECKS: Final = 5
+"""One in so many checks lists the folders. Lost access harms only the next start, or the next new file."""
 _FIRST_REPORT_SECONDS: Final = 5.0
 """How long the first report of a serving member waits for the description of the other files."""
 _MAX_READ_BYTES: Final = 256 * 1024 * 1024
@@ -167,20 +171,24 @@ class DirectoryWatch:
         self._task.cancel()
 
     async def _run(self, directory: OwnDirectory, deleted: DeletedFiles, reporter: _Reporter) -> None:
-        integrity = deleted.node.position.integrity
+        integrity, lack = deleted.node.position.integrity, ""
         with closing(reporter):
-            while True:
+            for checks in count(1):
                 await next_period(_CHECK_SECONDS)
                 with suppress(RuntimeError):  # the last result stays if no thread can start
-                    replacement, missing, lack = await in_own_thread(
-                        lambda: (directory.replacement(), deleted.find(), directory.lack_of_access()),
-                        "kvorum-directory",
-                        daemon=True,
-                    )
+                    at_access = bool(lack) or not checks % _ACCESS_CHECKS
+                    look = partial(_look, directory, deleted, at_access=at_access)
+                    replacement, missing, lack = await in_own_thread(look, "kvorum-directory", daemon=True)
                     deleted.node.problems.update("data-access", "" if replacement else lack)
                     integrity.update(Cause.REPLACED_DIRECTORY, holds=replacement is not None)
                     await deleted.handle(missing)  # first, because a report may take seconds
                     await reporter.report(replacement, _FIRST_REPORT_SECONDS)
+
+
+def _look(
+    directory: OwnDirectory, deleted: DeletedFiles, *, at_access: bool
+) -> tuple[Replacement | None, list[str], str]:
+    return directory.replacement(), deleted.find(), directory.lack_of_access() if at_access else ""
 
 
 async def wait_until_back(directory: OwnDirectory, stopped: Opening) -> None:

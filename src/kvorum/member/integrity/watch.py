@@ -41,6 +41,8 @@ class Watch:
         self._waiting_since: float | None = None
         self._settled: Observation | None = None
         """What the last check has observed, if it had nothing to do."""
+        self._own: tuple[object, PeerStatus] = None, checks.read.status
+        """This member's status since then, after the values from which it was made."""
 
     def start(
         self, http: HttpServer, driver: Driver, transport: MemberTransport, needs: AdmissionNeeds | None
@@ -160,7 +162,9 @@ class Watch:
             return False
         if seen.own.returning and checks.config.auto_remove_after.seconds:  # each check asks removed members
             return False
-        own = checks.status()
+        if (inputs := (self._monitor.inputs(), checks.state, checks.told_removed_at)) != self._own[0]:
+            self._own = inputs, checks.status()  # this costs an idle member more than any other job
+        own = self._own[1]
         if not own.continues(seen.own) or not await checks.exchange.share_promises(own):
             return False
         if self._monitor.is_save_due():
@@ -173,7 +177,7 @@ class Watch:
             return
         before, actions = checks.state, checks.enter(planner.decide(checks.state, seen))
         is_settled = before is checks.state is DataState.RUNNING and seen.directory is Directory.SAME
-        self._settled = seen if is_settled and not actions else None
+        self._settled, self._own = seen if is_settled and not actions else None, (None, seen.own)
         waits = [action for action in actions if isinstance(action, Wait)]
         try:
             for action in actions:

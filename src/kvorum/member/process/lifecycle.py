@@ -24,6 +24,7 @@ from kvorum.net.sockets import ListenError
 from kvorum.runtime.garbage import collect_all, keep_collections_short
 from kvorum.runtime.out_of_memory import has_ended_callback
 from kvorum.runtime.system.health_socket import answer_health_checks
+from kvorum.runtime.system.memory_limit import return_free_memory
 from kvorum.runtime.system.process_end import end_at, end_process
 from kvorum.runtime.system.systemd import notify_ready
 from kvorum.server.damage import CorruptionError
@@ -123,6 +124,7 @@ async def _run(
         return _failed_to_start(config, log, failure), None
     if starting.done() and failure is None and not member.failed.done():
         _announce(member, ready)
+        return_free_memory()  # what the imports and the replay of the log have needed
     await asyncio.wait((received_signal, member.failed, member.removed), return_when=asyncio.FIRST_COMPLETED)
     if member.rejoins:
         return await _stop_to_rejoin(member, starting, received_signal)

@@ -152,7 +152,7 @@ def bind_metrics(
     bind("etcd_disk_backend_defrag_duration_seconds", defragmenter.seconds)
     bind("etcd_disk_defrag_inflight", lambda: int(defragmenter.is_running))
     for name in ("etcd_mvcc_db_total_size_in_bytes", "etcd_debugging_mvcc_db_total_size_in_bytes"):
-        bind(name, lambda: store.backend.size)
+        bind(name, lambda: max(store.backend.size, store.backend.size_in_use))
     bind("etcd_mvcc_db_total_size_in_use_in_bytes", lambda: store.backend.size_in_use)
     bind("etcd_mvcc_db_open_read_transactions", lambda: len(store.backend.snapshots))
     bind("etcd_mvcc_put_total", lambda: store.counters.puts)

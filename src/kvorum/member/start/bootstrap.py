@@ -537,7 +537,7 @@ class Bootstrap:
         database = self._config.database_path
         lacks_database = not is_file(database) or not database.stat().st_size
         expected = Expected(
-            self._machine.segment_bytes, self._note.end, lacks_database, bool(self._note.place)
+            self._machine.segment_bytes, self._note.least, lacks_database, bool(self._note.place)
         )
         return snapshot, recover(
             str(self._config.wal_path),

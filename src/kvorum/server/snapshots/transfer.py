@@ -46,7 +46,6 @@ from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.maintenance.install import PreparedStore, prepare
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.own_directory import check_not_replaced, is_replaced
-from kvorum.storage.snapshot.export_bbolt import ExportResult
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX, received_path
 from kvorum.storage.snapshot.room import room_for_copy
 from kvorum.storage.snapshot.snap_file import encode_snap_file
@@ -54,6 +53,7 @@ from kvorum.storage.v2.store import LoadedTree
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics, histogram
 lazy from kvorum.server.snapshots import small_backup
+lazy from kvorum.storage.snapshot.export_bbolt import ExportResult
 
 MAX_OUTGOING_SNAPSHOTS: Final = 8
 """Snapshots being sent to members at once, and also those being downloaded by clients. Each needs a file as

@@ -375,8 +375,8 @@ class V2Server:
         """
         self._freeze_if_grown()
         self._ticked_at = now
-        if self.agreement is not None:
-            self._is_compared = self._is_compared and self.peer_without_v2() is None
+        self._is_compared = self._is_compared and self.peer_without_v2() is None
+        if self.agreement is not None and (self.waiting or now >= self._next_sync_at):
             self.agreement.start_if_due()
         if not self._syncing and now >= self._next_sync_at:
             self._next_sync_at = now + V2_SYNC_SECONDS

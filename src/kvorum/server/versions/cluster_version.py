@@ -269,6 +269,9 @@ class VersionMonitor:
     async def _decide(self) -> None:
         if self._position.leader != self._cluster.local_id:
             return
+        target, agreed = self._cluster.downgrade_target, self._cluster.version
+        if target is None and agreed is not None and parse_version(agreed) >= LOCAL_VERSION.of_cluster:
+            return  # no response could change it, because this member supports no higher one
         versions: dict[int, MemberVersions | None] = {
             self._cluster.local_id: MemberVersions(ETCD_VERSION, self._cluster.version or NOT_DECIDED)
         }

@@ -679,16 +679,16 @@ class Backend:
         return max(0, (self._pages_of(table) - 1) * self._page_bytes - in_etcd)
 
     def has_room_for(self, cost_bytes: int, quota_bytes: int) -> bool:
-        """Return whether ``cost_bytes`` more fit into a quota. Uncommitted changes may be left out."""
-        if not self._in_use and self.size + cost_bytes < quota_bytes:
+        """Return whether ``cost_bytes`` more fit into a quota. Changes since the last tick may not count."""
+        if self.size + self.pending_bytes + cost_bytes < quota_bytes:
             return True
-        if self._in_use <= 0:
+        if not self._in_use:
             self._in_use = self.quota_used_bytes
         return self._in_use + cost_bytes < quota_bytes
 
     def count_uncommitted(self) -> None:
         """Make ``has_room_for`` measure again, so that it includes all changes until now."""
-        self._in_use = -1
+        self._in_use = 0
 
 
 # --- long readers ------------------------------------------------------------------------------------------

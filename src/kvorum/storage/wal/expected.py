@@ -5,8 +5,8 @@ lost end may have been: a member that cut it off would vote with a shortened log
 
 A member therefore reports damage if:
 
-- the log ends before its position at the last clean shutdown, or the database has an entry that the log
-  lacks;
+- the log ends before a position that the member has noted as synced, or the database has an entry that the
+  log lacks;
 - the damage is followed by records that were written after a sync;
 - the last segment is shorter than its preallocated 64 MB, and ends within a record or right after one. No
   crash leaves such a file (``tail.py``). If zeros follow the last record, only unused space is missing;
@@ -74,7 +74,7 @@ class Expected(NamedTuple):
         if tail.sequence < self.end.sequence:
             raise _missing(self.end.sequence, tail, reader.offset)
         if tail.sequence == self.end.sequence and reader.offset < self.end.offset:
-            reason = f"{self.end.offset - reader.offset} bytes that were synced at the last stop are lost"
+            reason = f"{self.end.offset - reader.offset} bytes that were synced are lost"
             raise CorruptWalError(tail.path, reader.offset, reason)
 
 

@@ -82,7 +82,7 @@ class Wal:
 
     Most fields need no lock, because they belong to one half of the work. ``prepare`` owns the log as it will
     be: ``_state``, ``_crc``, ``_offset``, ``_last_index`` and ``_deferred``. The thread that writes owns the
-    log as it is: ``_written``, ``_next_segment`` and ``bytes_written``. Both use ``_segments``.
+    log as it is: ``written``, ``_next_segment`` and ``bytes_written``. Both use ``_segments``.
     """
 
     __slots__ = (
@@ -106,8 +106,9 @@ class Wal:
         "_temporary_count",
         "_unsafe_no_fsync",
         "_writable",
-        "_written",
         "bytes_written",
+        "sequence",
+        "written",
     )
 
     def __init__(
@@ -139,7 +140,9 @@ class Wal:
         self._state = _NO_STATE
         self._crc = 0
         self._offset = 0
-        self._written = 0
+        self.written = 0
+        self.sequence = segments[-1].sequence if segments else 0
+        """The number of the last segment, of which ``written`` bytes are written."""
         """Where the data in the newest segment ends. ``_offset`` also counts the prepared batches."""
         self._last_index = start.index
         self._deferred: list[bytes] = []
@@ -191,7 +194,7 @@ class Wal:
         wal._reading = False
         wal._metadata = metadata
         wal._crc = crc
-        wal._offset = wal._written = wal.bytes_written = len(head) + len(marker)
+        wal._offset = wal.written = wal.bytes_written = len(head) + len(marker)
         return wal
 
     @classmethod
@@ -289,7 +292,7 @@ class Wal:
         self._metadata = metadata
         self._state = reader.state
         self._crc = reader.crc
-        self._offset = self._written = reader.offset
+        self._offset = self.written = reader.offset
         self._last_index = reader.last_index
         if self._writable:
             self._rewrite_tail(tail, content)
@@ -455,7 +458,7 @@ class Wal:
             if failpoint.enabled:
                 failpoint.hit("wal_before_write")
             return 0.0
-        assert batch.offset <= self._written, "a reader would stop at a hole in the log"
+        assert batch.offset <= self.written, "a reader would stop at a hole in the log"
         try:
             tail = self._segments[-1]
             started = self._clock()
@@ -467,7 +470,7 @@ class Wal:
                 self._disk.write_durable(tail.handle, batch.data, batch.offset)
             took = self._clock() - started
             self.bytes_written += len(batch.data)
-            self._written = batch.offset + len(batch.data)
+            self.written = batch.offset + len(batch.data)
             if took > SLOW_FSYNC_SECONDS:
                 _LOGGER.warning(
                     "slow fdatasync",
@@ -492,7 +495,7 @@ class Wal:
         """
         self._check_usable()
         assert not batch.next_head, "a cut is more than a write and a sync"
-        assert batch.offset <= self._written, "a reader would stop at a hole in the log"
+        assert batch.offset <= self.written, "a reader would stop at a hole in the log"
         tail = self._segments[-1]
         try:
             self._disk.pwrite(tail.handle, batch.data, batch.offset)
@@ -500,7 +503,7 @@ class Wal:
             self.fail(error)
             raise
         self.bytes_written += len(batch.data)
-        self._written = batch.offset + len(batch.data)
+        self.written = batch.offset + len(batch.data)
         return tail.handle
 
     def write_commit(self, hard_state: HardState) -> bool:
@@ -553,7 +556,7 @@ class Wal:
         """
         disk = self._disk
         end = batch.offset + len(batch.data)
-        assert self._written == end, "a cut removes no record"
+        assert self.written == end, "a cut removes no record"
         disk.truncate(tail.handle, end)
         self.make_next_segment()
         fresh = self._next_segment
@@ -568,7 +571,7 @@ class Wal:
         sequence = tail.sequence + 1
         path = os.path.join(self._directory, segment_name(sequence, batch.next_index))
         disk.rename(fresh.path, path)
-        self._next_segment, self._written = None, len(batch.next_head)
+        self._next_segment, self.sequence, self.written = None, sequence, len(batch.next_head)
         with self._lock:
             self._segments.append(Segment(path, sequence, batch.next_index, fresh.handle))
         if failpoint.enabled:
@@ -624,6 +627,10 @@ class Wal:
         for segment in released:
             self._disk.close(segment.handle)
 
+    def end_at(self, sequence: int, offset: int) -> LogEnd | None:
+        """Return a position after a sync, or None if syncs are turned off."""
+        return None if self._unsafe_no_fsync else LogEnd(self._metadata, sequence, offset)
+
     def close(self) -> LogEnd | None:
         """Write deferred records, sync, and close all files. No flush may be running.
 
@@ -639,8 +646,7 @@ class Wal:
                     self.flush(self._place(b"", True))
                 elif not self._unsafe_no_fsync:
                     self._disk.fdatasync(self._segments[-1].handle)
-                if not self._unsafe_no_fsync:
-                    end = LogEnd(self._metadata, self._segments[-1].sequence, self._written)
+                end = self.end_at(self.sequence, self.written)
         finally:
             self._reading = True
             self._failure = self._failure or WalFailedError("the log is closed")

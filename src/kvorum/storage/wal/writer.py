@@ -64,6 +64,7 @@ class WalWriter:
         "_wal",
         "_worker",
         "submitted_at",
+        "synced",
     )
 
     def __init__(
@@ -81,6 +82,8 @@ class WalWriter:
         separate sync. With ``kernel_sync`` False, the thread makes all syncs.
         """
         self.submitted_at = 0.0
+        self.synced = 0, 0
+        """The segment and the offset at which the last durable batch ends."""
         self._wal: Final = wal
         self._loop: Final = loop
         self._observe_write: Final = observe_write
@@ -140,6 +143,8 @@ class WalWriter:
         self._done = None
         self.submitted_at = 0.0
         error, self._error = self._error, None
+        if error is None:
+            self.synced = self._wal.sequence, self._wal.written
         done(error, self._took)
 
     # --- by the kernel --------------------------------------------------------------------------------------

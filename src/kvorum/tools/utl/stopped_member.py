@@ -146,7 +146,7 @@ def stopped_member(data: DataDir, folder: Path | None = None) -> Iterator[Stoppe
 def checked_folders(data: DataDir) -> MemberFolders:
     """Return a member's folders. Reading their log fails if it has lost its end."""
     note = read_note(str(layout.database_file(data.snap)))
-    expected = Expected(WAL_SEGMENT_BYTES, note.end, is_preallocated=bool(note.place))
+    expected = Expected(WAL_SEGMENT_BYTES, note.least, is_preallocated=bool(note.place))
     return MemberFolders(data.member, data.wal, expected)
 
 

@@ -156,7 +156,7 @@ class Repair:
                 f" {self._remedy}"
             )
         with ProgressLine(f"Reading {data.wal}"):
-            log = SalvagedLog(segments, note.end, had_peers=self._options.force_new_cluster)
+            log = SalvagedLog(segments, note, had_peers=self._options.force_new_cluster)
         early = Doubts()
         sources = self._sources(log, early)
         if not report.damage:

@@ -20,10 +20,11 @@ from crc32c import crc32c
 from kvorum.base.limits import MAX_PLAUSIBLE_TERM, WAL_SEGMENT_BYTES
 from kvorum.raft.codec import CodecError, decode_entry
 from kvorum.raft.types import ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL, Entry, HardState
+from kvorum.server.checks.log_note import LogNote
 from kvorum.storage.wal.content import SegmentContent, content_of
 from kvorum.storage.wal.decoder import DamagedRecordError, SegmentDecoder
 from kvorum.storage.wal.errors import CorruptWalError
-from kvorum.storage.wal.expected import LogEnd, hides_end
+from kvorum.storage.wal.expected import hides_end
 from kvorum.storage.wal.reader import decode_marker
 from kvorum.storage.wal.record import (
     CRC_TYPE,
@@ -75,11 +76,11 @@ class SalvagedLog:
 
     Args:
         segments: The files in order. Some may be missing.
-        noted: Where the log ended at the last orderly stop, according to the database.
+        note: How far the log was durable, according to the database.
         had_peers: Whether a leader may have replaced entries.
     """
 
-    def __init__(self, segments: list[Path], noted: LogEnd, *, had_peers: bool) -> None:
+    def __init__(self, segments: list[Path], note: LogNote, *, had_peers: bool) -> None:
         self.metadata = b""
         self.state = HardState()
         self.markers: Final[list[WalSnapshot]] = []
@@ -107,11 +108,12 @@ class SalvagedLog:
             if not end or any(offset >= end - 4096 for offset in unreadable):
                 self.is_end_in_doubt = True
         self.last_index = max(self.last_index, self.state.commit)
+        noted = note.least
         self.metadata = self.metadata or noted.metadata
         sequence = (parse_segment_name(segments[-1].name) or (0,))[0] if segments else -1
         if self.metadata == noted.metadata and (sequence, end) < (noted.sequence, noted.offset):
             self.is_end_in_doubt = True
-        if segments and hides_end(self._loaded[1].size, end) and noted != (self.metadata, sequence, end):
+        if segments and hides_end(self._loaded[1].size, end) and note.end != (self.metadata, sequence, end):
             self.is_end_in_doubt = True
 
     # --- what it has ----------------------------------------------------------------------------------------

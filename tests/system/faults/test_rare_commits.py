@@ -1,0 +1,57 @@
+"""Writes that the database has not committed yet count everywhere, and their loss from the log is noticed."""
+
+import urllib.request
+
+import pytest
+
+from kvorum.server.checks.log_note import read_note
+from kvorum.storage import layout
+from tests.support import process
+from tests.support.client import Client
+from tests.support.waiting import wait_until
+from tests.system.faults.test_disk import refusal
+
+pytestmark = pytest.mark.long
+
+NEVER = "--backend-batch-interval=1h"
+VALUE = bytes(range(1, 251)) * 400
+
+
+def metric(member, name):
+    with urllib.request.urlopen(f"http://127.0.0.1:{member.client_port}/metrics") as response:
+        (line,) = [line for line in response.read().decode().splitlines() if line.startswith(f"{name} ")]
+    return float(line.split()[1])
+
+
+def test_a_lost_end_of_the_log_is_no_torn_write_although_the_database_lacks_it(start_member):
+    member = start_member(process.kvorum(), flags=[NEVER])
+    with Client(member.endpoint) as client:
+        client.put(b"acknowledged", VALUE)
+    database = str(layout.database_file(member.data_dir / "member/snap"))
+    wait_until(lambda: read_note(database).synced.offset > len(VALUE))
+    member.kill()
+    (segment,) = member.data_dir.glob("member/wal/*.wal")
+    with segment.open("r+b") as file:
+        file.seek(len(VALUE) // 2)
+        file.write(bytes(2 * len(VALUE)))
+    assert "that were synced are lost" in refusal(member)
+
+
+def test_sizes_and_the_quota_count_writes_before_their_commit(start_member):
+    member = start_member(process.kvorum(), flags=[NEVER, f"--quota-backend-bytes={20 * len(VALUE)}"])
+    commits = metric(member, "etcd_disk_backend_commit_duration_seconds_count")
+    with Client(member.endpoint) as client:
+        for number in range(10):
+            client.put(b"%d" % number, VALUE)
+        assert client.status().dbSize >= client.status().dbSizeInUse > 10 * len(VALUE)
+        assert metric(member, "etcd_mvcc_db_total_size_in_bytes") > 10 * len(VALUE)
+
+        def is_refused():
+            try:
+                client.put(b"more", VALUE)
+            except Exception as error:
+                return "database space exceeded" in str(error)
+
+        wait_until(is_refused)
+        assert client.status().dbSizeInUse < 80 * len(VALUE), "before the size of the changes forces a commit"
+    assert metric(member, "etcd_disk_backend_commit_duration_seconds_count") <= commits + 1
