@@ -106,7 +106,6 @@ class CallCredentials:
         self.peer: Final = call.peer
 
     def header(self, name: str) -> str | None:
-        """Return the first value of a field."""
         return next((value for key, value in self._call.request.fields if key == name), None)
 
     def extra_info(self, name: str) -> Any:

@@ -42,7 +42,6 @@ class Permits:
 
     @contextmanager
     def hold(self, call: UnaryCall | StreamCall, refuses: Refuses) -> Iterator[None]:
-        """Do ``add`` while the ``with`` block runs."""
         self.add(call, refuses)
         try:
             yield

@@ -55,7 +55,6 @@ class CommitNotices:
         self._asked_at[member_id] = self._clock()
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Send messages; commit notices may be held briefly."""
         at_once: list[Message] = []
         now = -inf
         for message in messages:

@@ -114,7 +114,6 @@ class MemberInfo:
         return fields
 
     def to_json(self) -> bytes:
-        """Return etcd's JSON for the member."""
         return json_text(self.fields()).encode()
 
     @staticmethod
@@ -179,7 +178,6 @@ class Change:
         return json_text(fields).encode()
 
     def encoded(self, request_id: int) -> ConfChange:
-        """Return the change in Raft's form."""
         return ConfChange(self.kind, self.member_id, self.context, request_id)
 
 
@@ -283,7 +281,6 @@ def check(
 
 
 def members_after(members: Mapping[int, MemberInfo], change: Change) -> dict[int, MemberInfo]:
-    """Return the members after a valid change."""
     after = dict(members)
     if change.kind == CONF_CHANGE_REMOVE_NODE:
         del after[change.member_id]

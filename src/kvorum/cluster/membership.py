@@ -195,15 +195,12 @@ class Cluster:
 
     @property
     def applied(self) -> dict[int, MemberInfo]:
-        """The members whose entries are applied."""
         return {m: info for m, info in self.members.items() if m not in self._assumed}
 
     def voters(self) -> list[MemberInfo]:
-        """Return the members that vote, sorted by ID."""
         return [member for member in self.listed() if not member.is_learner]
 
     def others(self) -> list[MemberInfo]:
-        """Return all members except this one, sorted by ID."""
         return [member for member in self.listed() if member.id != self.local_id]
 
     def is_removed(self, member_id: int) -> bool:
@@ -239,7 +236,6 @@ class Cluster:
         return members.keys() | removed
 
     def apply(self, change: Change) -> None:
-        """Apply a valid change."""
         member_id = change.member_id
         if change.kind == CONF_CHANGE_REMOVE_NODE:
             self.remove(member_id)

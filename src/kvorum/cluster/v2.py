@@ -57,7 +57,6 @@ class V2Members:
             self.version_set(cluster.version)
 
     def has_all(self, cluster: Cluster) -> bool:
-        """Return whether the tree has all members."""
         paths = (f"{_MEMBERS}/{hex_id(member_id)}/raftAttributes" for member_id in cluster.applied)
         return all(self._store.peek(path) is not None for path in paths)
 
@@ -88,7 +87,6 @@ class V2Members:
             self._store.create(f"{_REMOVED}/{name}")
 
     def attributes_set(self, member: MemberInfo) -> None:
-        """Store a member's published name and client URLs."""
         self.changes += 1
         path = f"{_MEMBERS}/{hex_id(member.id)}/attributes"
         with suppress(V2Error):

@@ -95,7 +95,6 @@ class CallRecord:
     def pass_end(
         self, interceptors: tuple[Interceptor, ...], code: int, error: str, response: list[bytes], size: int
     ) -> None:
-        """Record the result, and show it to the interceptors."""
         self.code, self.error, self.response, self.response_bytes = code, error, response, size
         for interceptor in interceptors:
             interceptor.end(self)

@@ -46,8 +46,6 @@ TLS_BYTES: Final = 40 * 1024
 
 
 class QuietConnection(Protocol):
-    """A connection that may be quiet."""
-
     def quiet_since(self) -> float:
         """Return the loop's time of its last progress, or infinity if it is not quiet."""
 
@@ -193,7 +191,6 @@ class ConnectionLimit:
 
     @property
     def used(self) -> int:
-        """The number of open connections."""
         return sum(count() for count in self._counts)
 
     def connections(self) -> list[QuietConnection]:

@@ -473,7 +473,6 @@ class ProtocolDetector(asyncio.Protocol):
             self._hand_over(is_http2=False)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Remove the connection, which never chose a protocol."""
         count_lost(exc)
         self._transport = None
         self._listener.protocol_chosen(self)
@@ -483,18 +482,15 @@ class ProtocolDetector(asyncio.Protocol):
             self._transport.abort()
 
     def extra_info(self, name: str) -> object:
-        """Return what the transport knows."""
         return None if self._transport is None else self._transport.get_extra_info(name)
 
     def quiet_since(self) -> float:
-        """Return since when the server has only waited for the client, or infinity."""
         return self.since - self.queued_seconds
 
     def is_used(self) -> bool:
         return False
 
     def idle_bytes(self) -> int:
-        """Return an estimate of the memory that no pool counts."""
         is_tls = self._transport is not None and self._transport.get_extra_info("ssl_object") is not None
         return TLS_BYTES if is_tls else SILENT_BYTES
 

@@ -51,7 +51,6 @@ class LoadSampler:
         self._random: Final = Random(0)
 
     def weight(self) -> int:
-        """Return the weight of the next item."""
         if self.skipped > 0:
             self.skipped -= 1
             return 0

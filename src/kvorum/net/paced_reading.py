@@ -25,7 +25,6 @@ class PacedReading:
 
     @property
     def is_paused(self) -> bool:
-        """Whether the receiver has paused."""
         return self._is_paused
 
     def received(self) -> None:

@@ -252,7 +252,6 @@ class RaftLog:
     # --- writing to disk ----------------------------------------------------------------------------------
 
     def has_unsaved(self) -> bool:
-        """Return whether ``take_unsaved`` would return entries."""
         return self.saving < self.last_index
 
     def take_unsaved(self) -> list[Entry]:
@@ -269,7 +268,6 @@ class RaftLog:
         return self.pending_snapshot
 
     def has_untaken_snapshot(self) -> bool:
-        """Return whether ``take_snapshot`` would return a snapshot."""
         return self.pending_snapshot is not None and not self._snapshot_given
 
     def saved(self) -> None:
@@ -295,7 +293,6 @@ class RaftLog:
         return not self.lacks_lost_entries() and not self.is_restoring()
 
     def has_committed(self) -> bool:
-        """Return whether ``take_committed`` would return entries."""
         return (
             self.applying < self.committed and not self.is_restoring() and self._may_apply(self.applying + 1)
         )

@@ -42,11 +42,9 @@ class Inflights:
 
     @property
     def size_bytes(self) -> int:
-        """The size of the entries in flight."""
         return self._bytes
 
     def is_full(self) -> bool:
-        """Return whether no more messages may be sent."""
         return len(self._window) >= self._max_messages or 0 < self._max_bytes <= self._bytes
 
     def add(self, last: int, size_bytes: int) -> None:
@@ -134,7 +132,6 @@ class Progress:
         self.inflights.clear()
 
     def sent_entries(self, count: int, size_bytes: int) -> None:
-        """Record that an append with ``count`` entries was sent."""
         if self.state == REPLICATE:
             if count:
                 self.next += count

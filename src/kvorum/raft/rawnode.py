@@ -358,11 +358,9 @@ class RawNode:
         self._raft.step(Message(MSG_UNREACHABLE, from_=member))
 
     def report_snapshot(self, member: int, ok: bool) -> None:
-        """Report whether the snapshot sent to ``member`` arrived."""
         self._raft.step(Message(MSG_SNAP_STATUS, from_=member, reject=not ok))
 
     def unapplied_entries(self) -> list[Entry]:
-        """Return the entries of the log that are not applied yet."""
         log = self._raft.log
         return log.slice(max(log.applied + 1, log.first_index), log.last_index + 1)
 
@@ -504,7 +502,6 @@ class RawNode:
 
     @property
     def is_leader(self) -> bool:
-        """Whether this member believes that it is the leader."""
         return self._raft.lead == self._raft.id
 
     @property
@@ -561,7 +558,6 @@ class RawNode:
         return self._raft.log.slice(start, max(start, self.last_index + 1))
 
     def status(self) -> Status:
-        """Return a copy of the current state."""
         raft, log = self._raft, self._raft.log
         progress: dict[int, ProgressStatus] = {}
         if self.is_leader:

@@ -131,7 +131,6 @@ class HardState:
         self.commit = commit
 
     def is_empty(self) -> bool:
-        """Return whether this is the state of a new member."""
         return self.term == 0 and self.vote == NONE and self.commit == 0
 
     def __eq__(self, other: object) -> bool:
@@ -181,7 +180,6 @@ class Snapshot:
     metadata: SnapshotMetadata = SnapshotMetadata()
 
     def is_empty(self) -> bool:
-        """Return whether there is no snapshot."""
         return self.metadata.index == 0
 
 
@@ -220,7 +218,6 @@ class ConfChangeV2:
         return self.transition != TRANSITION_JOINT_EXPLICIT
 
     def as_v2(self) -> ConfChangeV2:
-        """Return the change itself."""
         return self
 
 

@@ -77,7 +77,6 @@ class SimulatedCluster:
     # --- members --------------------------------------------------------------------------------------------
 
     def create(self) -> None:
-        """Start the founding members."""
         self.add_founders()
         for member in self.members:
             member.start()
@@ -152,7 +151,6 @@ class SimulatedCluster:
 
     @property
     def up(self) -> list[SimulatedMember]:
-        """The members that run."""
         return [member for member in self.members if member.running is not None]
 
     def leader(self) -> SimulatedMember | None:
@@ -227,7 +225,6 @@ class SimulatedCluster:
             running.process.call_soon(lambda: node.ready.run_or_stop_member(lambda: notify(sender)))
 
     def stepped(self, member: SimulatedMember) -> None:
-        """Check a member after one of its steps."""
         self.observer(member, None)
         self.raft_checker.check(member)
 

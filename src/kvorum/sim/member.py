@@ -119,7 +119,6 @@ class SimulatedMember:
 
     @property
     def process(self) -> Process | None:
-        """The member's process, or None while it is down."""
         return None if self.running is None else self.running.process
 
     def commit_in_files(self) -> int:
@@ -313,7 +312,6 @@ class SimulatedMember:
     # --- the world outside the parts ----------------------------------------------------------------------
 
     def work_seconds(self) -> float:
-        """Return how long a thread or another process needs for a job."""
         return self.machine.work_seconds()
 
     def run_program(self, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
@@ -471,7 +469,6 @@ class SimulatedMember:
             store.backend.abandon()
 
     def _notify_clients(self) -> None:
-        """Notify the clients that were connected."""
         calls = list(self.calls.values())
         self.calls.clear()
         for broken in calls:

@@ -85,20 +85,16 @@ class SimulatedFiles:
         self._snapshotter: Final = snapshotter
 
     def save(self, snapshot: Snapshot) -> None:
-        """Write the ``.snap`` file, durably."""
         self._snapshotter.save(snapshot)
 
     def release_to(self, index: int) -> None:
-        """Unlock the segments that a replay from ``index`` does not need."""
         self._wal.release_to(index)
 
     def purge(self, newest: WalSnapshot) -> None:
-        """Remove the oldest segments and snapshots."""
         segments.purge(str(self._config.wal_path), ".wal", self._config.max_wals, self._machine.disk)
         self._snapshotter.purge(self._config.max_snapshots, newest)
 
     def install(self, index: int) -> LoadedState:
-        """Replace the member's database by the one received for the snapshot at ``index``."""
         if self._machine.fail_next_install:
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         return self._received.install(index)
@@ -135,7 +131,6 @@ class ObservedNode:
             self._configured(self.position.applied_index)
 
     def install_snapshot(self, snapshot: Snapshot) -> None:
-        """Install the snapshot, then notify the checkers."""
         self._node.install_snapshot(snapshot)
         self._installed(snapshot)
 

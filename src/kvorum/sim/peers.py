@@ -123,7 +123,6 @@ class StreamPeers:
         self._v2_tree = TreeUpkeep(driver, peers, self.peering.source, config.member_path, self._log)
 
     def start(self) -> None:
-        """Serve the other members, and connect to them."""
         self.maintenance.install(self.http)
         self.maintenance.start()
         self.transport.start(self.http)

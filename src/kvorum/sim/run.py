@@ -176,7 +176,6 @@ class Run:
         self._tasks = [self._loop.create_task(self._report_errors(each)) for each in self._workload()]
 
     def _workload(self) -> list[Coroutine[Any, Any, None]]:
-        """Return the work of each client."""
         clients = [self._client(f"c{number}") for number in range(self._profile.clients)]
         clients += [self._client(f"r{number}", only_reads=True) for number in range(self._profile.readers)]
         return [client.run() for client in clients]
@@ -208,7 +207,6 @@ class Run:
                 )
 
     def _describe_unsettled(self) -> str:
-        """Describe what has not settled, for the failure message."""
         cluster = self.cluster
         parts = [f"{member.name} {member.describe()}" for member in cluster.members if member.starts]
         parts += ["a client waits" for task in self._tasks if not task.done()]

@@ -60,7 +60,6 @@ class ObservedIds(RequestIdGenerator):
         """The number of the operation that the member handles right now, or 0."""
 
     def next_varint(self) -> bytes:
-        """Return the next ID as the varint that an entry carries."""
         request_id = super().next_varint()
         if self.operation:
             self._given(read_varint(request_id, 0)[0], self.operation)
@@ -89,7 +88,6 @@ class Call(UnaryCall):
             answer("", message)
 
     def reply_in_pieces(self, pieces: list[Piece]) -> None:
-        """Answer with a response that comes in parts."""
         self.reply(joined(pieces))
 
     def fail(self, code: int, message: str) -> None:
@@ -114,7 +112,6 @@ class Call(UnaryCall):
                 self.ids.operation = 0
 
     def cancel(self) -> None:
-        """Cancel the call, because the client gave up."""
         if self._answer is not None:
             self._answer = None
             self.phase = CANCELLED
@@ -127,7 +124,6 @@ class PlainPasswords:
     """Passwords that are stored as they are (``server/passwords.py`` without bcrypt)."""
 
     async def hashed(self, password: bytes, _connection: Hashable) -> bytes:
-        """Return the stored form of a password."""
         return password
 
     async def match(self, password: bytes, hashed: bytes, _connection: Hashable) -> bool:

@@ -36,7 +36,6 @@ class Trace:
         self.tail: Final[deque[str]] = deque(maxlen=TAIL_LINES)
 
     def note(self, text: str) -> None:
-        """Add a line."""
         line = f"{self._clock():9.4f} {text}"
         self._hash.update(line.encode())
         self.lines += 1

@@ -176,7 +176,6 @@ def refuse_browsers(request: HttpRequest) -> HttpResponse | None:
 
 
 def _has_marks(request: HttpRequest) -> bool:
-    """Return whether a request has a header by which browsers are recognized."""
     return any(name in BROWSER_MARKS for name, _ in request.headers)
 
 

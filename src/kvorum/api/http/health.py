@@ -66,8 +66,6 @@ type Check = Callable[[], Awaitable[None]]
 
 @final
 class HealthHandlers:
-    """Handles the endpoints, and counts their results for ``/metrics``."""
-
     def __init__(self, view: HealthView, logger: Logger, refusal: Callable[[], str] = str) -> None:
         """``refusal`` returns why the member takes no part in writes, which may explain a lost leader."""
         self._refusal: Final = refusal

@@ -145,7 +145,6 @@ class PeerApi:
     # --- members ------------------------------------------------------------------------------------------
 
     def members(self, request: HttpRequest) -> HttpResponse:
-        """Answer ``/members`` with the members of the cluster, as this member knows them."""
         return self._members(self.cluster.listed())
 
     def _members(self, members: list[MemberInfo]) -> HttpResponse:

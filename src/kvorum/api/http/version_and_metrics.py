@@ -15,8 +15,6 @@ _EXPOSITION = ("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 
 
 def install_version(http: HttpServer, cluster: Cluster) -> None:
-    """Register ``/version``."""
-
     def version(request: HttpRequest) -> HttpResponse:
         agreed = cluster.version or "not_decided"
         return json_response(

@@ -59,7 +59,6 @@ class V2Passwords:
         self._passwords: Final = passwords
 
     async def hashed(self, password: str) -> str:
-        """Return the hash to store."""
         return (await self._passwords.hashed(_bytes_of(password), None)).decode()
 
     async def match(self, password: str, hashed: str, connection: Hashable) -> bool:
@@ -384,7 +383,6 @@ class V2Access:
 
     @property
     def enabled(self) -> bool:
-        """Whether the users of v2 are enabled."""
         return self._credentials.enabled
 
     def when_narrowed(self, check: Callable[[], None]) -> None:
@@ -475,7 +473,6 @@ class V2Access:
         return is_allowed
 
     def _roles_of(self, user: User) -> Iterable[str]:
-        """Return the present roles of a user."""
         try:
             return self._credentials.user(user.name).roles or ()
         except MessageError, ValueError:

@@ -61,7 +61,6 @@ class Permissions:
         return [tuple(pattern[:-1] for pattern in some if pattern.endswith("*")) for some in both]
 
     def to_json(self) -> str:
-        """Return etcd's JSON."""
         return f'{{"kv":{{"read":{_json_names(self.read)},"write":{_json_names(self.write)}}}}}'
 
     @staticmethod
@@ -100,7 +99,6 @@ class Role:
         return self.name == ROOT or self.permissions.allow(key, write=write, recursive=recursive)
 
     def to_json(self) -> str:
-        """Return etcd's JSON."""
         grant = "" if self.grant is None else f',"grant":{self.grant.to_json()}'
         revoke = "" if self.revoke is None else f',"revoke":{self.revoke.to_json()}'
         return (
@@ -156,7 +154,6 @@ class User:
         return User(self.name, password_hash or self.password, _in_order(roles))
 
     def to_json(self) -> str:
-        """Return etcd's JSON."""
         password = f'"password":{json_string(self.password)},' if self.password else ""
         grant = f',"grant":{_json_names(self.grant)}' if self.grant else ""
         revoke = f',"revoke":{_json_names(self.revoke)}' if self.revoke else ""

@@ -68,8 +68,6 @@ _FORWARDED: Final[dict[str, tuple[int, type[Message]]]] = {
 @final
 @dataclass(kw_only=True, eq=False)
 class AuthService:
-    """Handles all methods of etcd's Auth service."""
-
     gate: Gate
     responder: Responder
     writes: Writes

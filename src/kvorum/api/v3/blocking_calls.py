@@ -165,7 +165,6 @@ class BlockingCalls:
         task.add_done_callback(done)
 
     def end(self, is_affected: Callable[[UnaryCall], bool], error: EtcdError) -> None:
-        """Fail some of the unary calls."""
         for call, end in list(self._tasks.items()):
             if is_affected(call):
                 end(error)

@@ -49,8 +49,6 @@ class _Caller(NamedTuple):
 @final
 @dataclass(kw_only=True, eq=False)
 class ClusterService:
-    """Handles MemberAdd, MemberRemove, MemberUpdate, MemberPromote, MemberList."""
-
     gate: Gate
     responder: Responder
     reader: Reader

@@ -44,8 +44,6 @@ _HEALTH_READ_BYTES: Final = len(HEALTH_READ)
 
 @final
 class KvService:
-    """Handles Range, RangeStream, Put, DeleteRange, Txn, Compact."""
-
     def __init__(
         self,
         *,

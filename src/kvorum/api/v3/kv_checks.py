@@ -18,7 +18,6 @@ _OPEN_END: Final = b"\0"
 
 
 def check_range(request: RangeOp) -> None:
-    """Check that a range has a key and a known sort order."""
     if not request.key:
         raise errors.ERR_EMPTY_KEY
     order, target = request.sort_order, request.sort_target

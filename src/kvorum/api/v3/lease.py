@@ -44,8 +44,6 @@ _CHECKED_LEASES_PER_STEP: Final = 32
 @final
 @dataclass(kw_only=True, eq=False)
 class LeaseService:
-    """Handles LeaseGrant, LeaseRevoke, LeaseTimeToLive, LeaseLeases."""
-
     gate: Gate
     responder: Responder
     writes: Writes
@@ -71,7 +69,6 @@ class LeaseService:
         self.writes.propose(call, request_numbers.LEASE_GRANT, request)
 
     def revoke(self, call: UnaryCall, body: bytes) -> None:
-        """Revoke a lease and delete its keys."""
         self.writes.propose(call, request_numbers.LEASE_REVOKE, parse(LeaseRevokeRequest, body))
 
     # --- queries ------------------------------------------------------------------------------------------

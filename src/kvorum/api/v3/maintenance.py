@@ -138,8 +138,6 @@ class StatusService:
 @final
 @dataclass(kw_only=True, eq=False)
 class MaintenanceService:
-    """Handles Defragment, Hash, HashKV, Snapshot, MoveLeader, Downgrade."""
-
     gate: Gate
     responder: Responder
     cluster: Cluster

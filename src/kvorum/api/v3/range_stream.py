@@ -93,7 +93,6 @@ class _Backlog:
     shrunk: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def wait_for_room(self) -> None:
-        """Wait until a further stream may be read."""
         while self.unsent_bytes >= limits.MAX_UNSENT_BYTES:
             self.shrunk.clear()
             await self.shrunk.wait()
@@ -138,7 +137,6 @@ class RangeStreams:
             await self._stream_range(call, request)
 
     async def _stream_range(self, call: StreamCall, request: RangeOp) -> None:
-        """Send the whole answer of a RangeStream."""
         backlog = self._backlogs.setdefault(call.connection, _Backlog())
         backlog.streams += 1
         rest: deque[PieceReader] = deque()

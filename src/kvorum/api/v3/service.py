@@ -56,7 +56,6 @@ class Responder:
         return self._reader.revision
 
     def header(self, revision: int) -> bytes:
-        """Return the encoded header of a response at ``revision``."""
         return self._header.encode(revision, self._position.term)
 
     def reply(self, call: UnaryCall, revision: int, body: bytes) -> None:
@@ -64,7 +63,6 @@ class Responder:
         call.reply(self.header(revision) + body)
 
     def reply_in_pieces(self, call: UnaryCall, revision: int, pieces: Sequence[Piece]) -> None:
-        """Answer like ``reply``, with a large response in several pieces."""
         call.reply_in_pieces([self.header(revision), *pieces])
 
     def answer(self, call: UnaryCall, result: Result) -> None:

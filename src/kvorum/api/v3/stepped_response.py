@@ -50,7 +50,6 @@ class SteppedResponse:
 
     @property
     def client(self) -> object:
-        """The connection of the call."""
         return self._call.connection
 
     def step(self) -> bool:

@@ -76,12 +76,10 @@ class _Feed(StreamListener):
         self.permitted: Coverage | None = None
 
     def readable(self) -> None:
-        """Carry out the next request."""
         if self.call.unread:
             self._service.read_request(self)
 
     def ended(self) -> None:
-        """End the stream's watches."""
         self._service.close(self)
 
     def end_unread(self) -> None:
@@ -270,7 +268,6 @@ class WatchService:
         return bool(ready)
 
     def _drain(self, feed: _Feed) -> None:
-        """Write a stream's responses, and measure the time."""
         began, queued_events = perf_counter(), self._hub.queued_events
         if self._write(feed):
             events = queued_events - self._hub.queued_events

@@ -43,8 +43,6 @@ class BadSizeError(DiscoveryError):
 
 @final
 class BadEndpointError(DiscoveryError):
-    """The endpoint is not a discovery service."""
-
     def __init__(self) -> None:
         super().__init__("discovery: bad discovery endpoint")
 

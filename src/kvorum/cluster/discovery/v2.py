@@ -70,8 +70,6 @@ class Registration:
 @final
 @dataclass(frozen=True)
 class TokenDirectory:
-    """The content of the token's directory."""
-
     members: tuple[Registration, ...]
     """In order of registration, at most ``size`` members."""
     size: int

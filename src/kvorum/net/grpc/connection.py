@@ -236,7 +236,6 @@ class CallConnection(asyncio.Protocol):
         return True
 
     def release(self, size: int) -> None:
-        """Subtract bytes that are no longer buffered."""
         self.held -= size
 
     def defer(self, call: Stream, size: int, work: Callable[[], None]) -> bool:

@@ -66,7 +66,6 @@ class HttpStream(Stream):
     # --- what the engine calls ----------------------------------------------------------------------------
 
     def opened(self) -> None:
-        """Open the HTTP/1.1 connection."""
         if self._http is None:
             self._reset(frames.REFUSED_STREAM)
         else:
@@ -84,7 +83,6 @@ class HttpStream(Stream):
             self._reset(frames.ENHANCE_YOUR_CALM)
 
     def writable(self) -> None:
-        """Let the answer continue."""
         self._schedule()
 
     def aborted(self, code: int) -> None:
@@ -121,11 +119,9 @@ class HttpStream(Stream):
         return self._engine.unsent_of(self)
 
     def pause_reading(self) -> None:
-        """Deliver no more of the body."""
         self._is_reading = False
 
     def resume_reading(self) -> None:
-        """Deliver the body again."""
         self._is_reading = True
         self._schedule()
 
@@ -159,7 +155,6 @@ class HttpStream(Stream):
             self._fields.append(b"\0" + _literal(name) + _literal(value.strip()))
 
     def on_headers_complete(self) -> None:
-        """Send the status and the headers."""
         assert self._parser is not None, "one request has one final answer"
         self._status = self._parser.get_status_code()
         status = frames.encode_field(":status", str(self._status))
@@ -201,7 +196,6 @@ class HttpStream(Stream):
             http.data_received(data)
 
     def _take_request(self) -> bytes:
-        """Return the next bytes of the request as HTTP/1.1."""
         head, content = b"", self._take_content()
         if not self._has_begun:
             self._has_begun = True
@@ -247,7 +241,6 @@ class HttpStream(Stream):
 
 
 def _head(request: Request, length: int) -> bytes:
-    """Return the request line and the headers."""
     own = {"content-length", "cookie"}
     lines = [f"{request.method} {request.path} HTTP/1.1"]
     if request.authority is not None or all(name != "host" for name, _ in request.fields):

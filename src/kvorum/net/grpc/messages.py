@@ -100,7 +100,6 @@ def encode_status_message(text: str) -> str:
 
 
 def decode_status_message(text: str) -> str:
-    """Return the text of a ``grpc-message``."""
     if "%" not in text:
         return text
     raw = text.encode("latin-1", "replace")

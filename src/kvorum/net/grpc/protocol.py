@@ -186,7 +186,6 @@ class GrpcProtocol(CallConnection):
     # -- asyncio.Protocol ----------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start to serve a transport, new or taken over."""
         self._transport = cast("asyncio.Transport", transport)
         self._loop = asyncio.get_running_loop()
         self._clock: Callable[[], float] = self._loop.time
@@ -332,13 +331,11 @@ class GrpcProtocol(CallConnection):
         self._engine.set_paused(True)
 
     def resume_writing(self) -> None:
-        """Continue to send, because the transport's buffer has drained."""
         self._engine.set_paused(False)
         if not self.flush_pending:
             self.flush_soon()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """End every call, because the transport is closed."""
         count_lost(exc)
         if self._timer is not None:
             self._timer.cancel()
@@ -360,7 +357,6 @@ class GrpcProtocol(CallConnection):
     # -- StreamFactory -------------------------------------------------------------------------------------
 
     def prepare(self, request: Request) -> None:
-        """Work out what a header section asks for, once for all requests that repeat it."""
         plan = self._server.methods.plan(request)
         if plan.refusal and self.open_http is not None and not request.is_grpc:
             plan = _HTTP_PLAN
@@ -375,7 +371,6 @@ class GrpcProtocol(CallConnection):
     def new_stream(
         self, stream_id: int, request: Request, send_window: int, timeout_seconds: float
     ) -> Stream:
-        """Create the call for a new request, and set its deadline."""
         plan: CallPlan = request.plan
         call: GrpcCall
         if plan.unary_handler is not None or plan.refusal:
@@ -417,7 +412,6 @@ class GrpcProtocol(CallConnection):
     # -- CallConnection ------------------------------------------------------------------------------------
 
     def extra_info(self, name: str) -> Any:
-        """Return what the transport knows (``peercert``, ``ssl_object``...), or None."""
         return None if self._transport is None else self._transport.get_extra_info(name)
 
     def give_grants(self) -> None:
@@ -428,20 +422,17 @@ class GrpcProtocol(CallConnection):
             self._last_read = self._clock()
 
     def flush_soon(self) -> None:
-        """Schedule a flush at the end of this turn of the loop."""
         if not self.flush_pending:
             self.flush_pending = True
             self._loop.call_soon(self.flush)
 
     def start(self, call: StreamCall, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run a stream's handler as a task."""
         task = self._loop.create_task(coroutine)
         task.add_done_callback(self._handler_ended)
         self.handlers += 1
         return task
 
     def serve_soon(self, call: StreamCall) -> None:
-        """Call ``call.serve`` after the frames that are being handled, or in a later turn."""
         plan: CallPlan = call.request.plan
         if plan.has_priority and self._lanes.requests.waiting.queues:
             self._lanes.priority.later(self, call.serve_alone)
@@ -451,7 +442,6 @@ class GrpcProtocol(CallConnection):
         self._to_serve[call] = None
 
     def do_not_serve(self, call: StreamCall) -> None:
-        """Undo ``serve_soon``."""
         self._to_serve.pop(call, None)
 
     def _serve_next(self) -> bool:
@@ -581,7 +571,6 @@ class GrpcProtocol(CallConnection):
         return self._last_read
 
     def quiet_since(self) -> float:
-        """Return since when the server has only waited for the client, or infinity."""
         for stream in self._engine.streams.values():
             if not isinstance(stream, UnaryCall) or stream.phase == RUNNING:
                 return NO_DEADLINE
@@ -591,7 +580,6 @@ class GrpcProtocol(CallConnection):
         return self._engine.last_id > 0
 
     def idle_bytes(self) -> int:
-        """Return an estimate of the memory that no pool counts."""
         if not self.has_socket:  # the HTTP connection of the JSON gateway is counted instead
             return 0
         return TLS_BYTES if self._is_tls else PLAIN_BYTES

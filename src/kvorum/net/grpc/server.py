@@ -71,11 +71,9 @@ class GrpcServer:
         self._all_closed: Final = asyncio.Event()
 
     def unary(self, path: str, handler: UnaryHandler) -> None:
-        """Register a synchronous handler for "/service/method"."""
         self.methods.add(path, handler, None, UNARY)
 
     def stream(self, path: str, handler: StreamHandler, kind: str = BIDI_STREAM) -> None:
-        """Register a stream handler for "/service/method". ``kind`` is its ``grpc_type`` in the metrics."""
         self.methods.add(path, None, handler, kind)
 
     @property

@@ -139,7 +139,6 @@ class StreamCall(GrpcCall):
 
     @property
     def unread(self) -> int:
-        """The number of messages that can be taken now."""
         return len(self._messages)
 
     def take_some(self, most: int) -> list[bytes]:
@@ -169,7 +168,6 @@ class StreamCall(GrpcCall):
         self.connection.handlers += 1
 
     def pause(self) -> None:
-        """Stop calling the listener's ``readable``."""
         self._is_paused = True
 
     def resume(self) -> None:
@@ -343,7 +341,6 @@ class StreamCall(GrpcCall):
     # -- from the engine -----------------------------------------------------------------------------------
 
     def opened(self) -> None:
-        """Run the interceptors, and start the handler."""
         plan: CallPlan = self.request.plan
         handler = plan.stream_handler
         assert handler is not None
@@ -440,7 +437,6 @@ class StreamCall(GrpcCall):
         self._cancel_handler()
 
     def expire(self) -> None:
-        """End the call because its deadline has passed."""
         if self.phase == RUNNING:
             self.finish(DEADLINE_EXCEEDED, "context deadline exceeded")
             self.phase = CANCELLED
@@ -556,7 +552,6 @@ class StreamCall(GrpcCall):
                 interceptor.received(self, message, weight)
 
     def _release_unread(self) -> None:
-        """Free the buffers of unread messages."""
         connection = self.connection
         held = len(self.incomplete.body)
         if not held and not self._messages:
@@ -569,7 +564,6 @@ class StreamCall(GrpcCall):
         self.incomplete.body.clear()
 
     def _cancel_handler(self) -> None:
-        """Free the buffers, resume the writers, and cancel the handler's task."""
         self.connection.forget(self)
         self._release_unread()
         self.writable()

@@ -263,7 +263,6 @@ class UnaryCall(GrpcCall):
             self.refuse(RESOURCE_EXHAUSTED, TOO_MANY_WAITING)
 
     def resume(self, message: bytes) -> None:
-        """Run a request that ``wait`` has deferred."""
         if self.phase == RECEIVING:
             self.run(message)
 
@@ -287,7 +286,6 @@ class UnaryCall(GrpcCall):
         self.cancel()
 
     def expire(self) -> None:
-        """End the call because its deadline has passed."""
         message = "context deadline exceeded"
         if self.phase == RECEIVING:
             self.refuse(DEADLINE_EXCEEDED, message)

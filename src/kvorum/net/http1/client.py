@@ -56,15 +56,12 @@ _EARLY_BYTES: Final = 4096
 
 @final
 class ClientResponse:
-    """A complete answer."""
-
     def __init__(self, head: ResponseHead, body: bytes) -> None:
         self.head: Final = head
         self.status: Final = head.status
         self.body: Final = body
 
     def header(self, name: str) -> str:
-        """Return the first value of a header, or ""."""
         return self.head.header(name)
 
 
@@ -96,7 +93,6 @@ class Response:
         return self.head.status
 
     def header(self, name: str) -> str:
-        """Return the first value of a header, or ""."""
         return self.head.header(name)
 
     async def read(self) -> bytes:
@@ -218,7 +214,6 @@ class HttpClient:
     async def get(
         self, url: Url | str, path: str, *, headers: Headers = (), timeout_seconds: float = 5.0
     ) -> ClientResponse:
-        """Send a GET request; see `request`."""
         return await self.request("GET", url, path, headers=headers, timeout_seconds=timeout_seconds)
 
     async def post(
@@ -231,7 +226,6 @@ class HttpClient:
         timeout_seconds: float = 5.0,
         repeatable: bool = False,
     ) -> ClientResponse:
-        """Send a POST request; see `request`."""
         return await self.request(
             "POST",
             url,

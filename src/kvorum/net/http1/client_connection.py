@@ -57,7 +57,6 @@ class ResponseHead:
         self.headers: Final = headers
 
     def header(self, name: str) -> str:
-        """Return the first value of a header, or ""."""
         wanted = name.lower()
         return next((value for key, value in self.headers if key == wanted), "")
 
@@ -131,7 +130,6 @@ class ClientConnection(asyncio.Protocol):
         self._reading = PacedReading(stream, lanes().consensus, self._parse_piece)
 
     def data_received(self, data: bytes) -> None:
-        """Begin to parse the bytes."""
         assert self._reading is not None
         self.received_at = self._clock()
         self.answered = True
@@ -147,7 +145,6 @@ class ClientConnection(asyncio.Protocol):
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Fail the exchange, because the connection is lost."""
         self._lost(self)
         if self._reading is not None:
             self._reading.release()
@@ -188,7 +185,6 @@ class ClientConnection(asyncio.Protocol):
         self._pieces.append(piece)
 
     def on_message_complete(self) -> None:
-        """End the exchange."""
         if not self._informational:
             self._deliver()
             self._finish(None)
@@ -262,7 +258,6 @@ class ClientConnection(asyncio.Protocol):
             self._reading.resume()
 
     def extra_info(self, name: str) -> Any:
-        """Return what the transport knows, or None."""
         return None if self._transport is None else self._transport.get_extra_info(name)
 
     def hand_over(self, protocol: asyncio.Protocol) -> asyncio.Transport:

@@ -100,14 +100,12 @@ class HttpConnection(asyncio.Protocol):
     # --- what the transport calls -----------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start the timer for the first request."""
         self._transport = cast("asyncio.Transport", transport)
         self._output.attach(self._transport, self)
         self._server.opened(self, self._loop)
         self._deadline = self._server.now + self._server.request_seconds
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Cancel everything that still waits for an answer."""
         count_lost(exc)
         self._closing = True
         self._transport = None
@@ -213,20 +211,17 @@ class HttpConnection(asyncio.Protocol):
             self._close()
 
     def abort(self) -> None:
-        """Drop the connection without an answer."""
         if self._transport is not None:
             self._closing = True
             self._active_at = inf
             self._transport.abort()
 
     def drop_body(self) -> None:
-        """Free the buffered part of a request that will not be answered."""
         self._parser.close()
         self._drop_queue()
         self._release_current()
 
     def sweep(self, now: float) -> bool:
-        """Drop the connection if something has taken too long. Returns whether it needs further sweeps."""
         stalled_seconds = self._output.check_progress(now)
         is_late = now > self._deadline and not self._scheduled  # else its bytes wait for this server
         if is_late or stalled_seconds > self._server.stall_seconds:
@@ -240,7 +235,6 @@ class HttpConnection(asyncio.Protocol):
         return is_busy or self._deadline != inf
 
     def quiet_since(self) -> float:
-        """Return since when the server has only waited for the client, or infinity."""
         if self._scheduled or self._current.is_long_poll():
             return inf
         if self._output.is_paused:
@@ -251,7 +245,6 @@ class HttpConnection(asyncio.Protocol):
         return self._is_used
 
     def idle_bytes(self) -> int:
-        """Return an estimate of the memory that no pool counts."""
         return PLAIN_BYTES if self.extra_info("ssl_object") is None else TLS_BYTES
 
     def activity(self) -> object:
@@ -259,7 +252,6 @@ class HttpConnection(asyncio.Protocol):
         return self._current.is_long_poll()
 
     def evict(self) -> None:
-        """Close the connection to make room."""
         self.abort()
 
     # --- what the parser calls ----------------------------------------------------------------------------
@@ -278,13 +270,11 @@ class HttpConnection(asyncio.Protocol):
         self._deadline = inf
 
     def enqueue(self, request: HttpRequest) -> None:
-        """Queue a request, which is answered in its turn."""
         self._queue.append(request)
         self._queued_bytes += request.size
         self._server.buffered.used += request.size
 
     def count_queued_body(self, size: int) -> None:
-        """Count the complete streamed body of the newest request, if that waits behind another one."""
         if len(self._queue) > 1 or (self._queue and self._current.request is not None):
             self._queue[-1].size += size
             self._queued_bytes += size
@@ -292,24 +282,20 @@ class HttpConnection(asyncio.Protocol):
 
     @property
     def has_enough_queued(self) -> bool:
-        """Whether enough pipelined requests are queued."""
         is_long = len(self._queue) >= HTTP1_PIPELINED_REQUESTS
         return is_long or self._queued_bytes > limits.HTTP1_WRITE_BYTES
 
     @property
     def step_is_over(self) -> bool:
-        """Whether other connections should be served before more bytes are parsed."""
         return self._loop.time() > self._step_ends_at
 
     def send_continue(self) -> bool:
-        """Send 100 Continue. Returns False if earlier answers have to be sent first."""
         if self._queue or self._current.request is not None:
             return False
         self._output.write(wire.CONTINUE)
         return True
 
     def parser_failed(self, error: BaseException) -> None:
-        """Log an internal error and drop the connection."""
         peer = format_remote_address(self.extra_info("peername"))
         self._server.logger.error("HTTP/1.1 connection failed", error=error, remote_addr=peer)
         self.abort()
@@ -317,7 +303,6 @@ class HttpConnection(asyncio.Protocol):
     # --- what requests call -------------------------------------------------------------------------------
 
     def extra_info(self, name: str) -> Any:
-        """Return what the transport knows, or None."""
         return None if self._transport is None else self._transport.get_extra_info(name)
 
     async def read_body(self, request: HttpRequest, max_bytes: int) -> bytes:
@@ -377,7 +362,6 @@ class HttpConnection(asyncio.Protocol):
             self._output.flush()
 
     def send(self, request: HttpRequest, piece: bytes) -> bool:
-        """Send a piece of a stream. Returns False if the client should first read what it has."""
         if not request.cancelled and self._transport is not None:
             assert request is self._current.request, "the stream has not begun"
             request.pass_piece(len(piece))
@@ -386,13 +370,11 @@ class HttpConnection(asyncio.Protocol):
         return not self._output.is_paused
 
     def note_unsent(self, request: HttpRequest, size: int) -> None:
-        """Note the memory that the handler holds for the next pieces of a stream."""
         if not request.cancelled and self._transport is not None:
             assert request is self._current.request, "the stream has not begun"
             self._output.set_unwritten(size)
 
     def end(self, request: HttpRequest, piece: bytes = b"") -> None:
-        """End a stream. An optional last piece is sent in the same write."""
         if not request.cancelled and self._transport is not None:
             assert request is self._current.request, "the stream has not begun"
             self._output.set_unwritten(0)
@@ -425,7 +407,6 @@ class HttpConnection(asyncio.Protocol):
         return is_complete
 
     def attached(self, make: Callable[[ExtraInfo], object]) -> object:
-        """Return the object that belongs to this connection."""
         if self._attached is None:
             self._attached = make(self.extra_info)
         return self._attached
@@ -556,7 +537,6 @@ class HttpConnection(asyncio.Protocol):
         return (self._eof or self._server.closing) and not self._queue
 
     def _cancel_pending(self) -> None:
-        """Cancel the current handler and drop the queued requests."""
         self._drop_queue()
         self._release_current()
         self._current.cancel()

@@ -97,7 +97,6 @@ class CurrentRequest:
         return size > 0
 
     def finish(self) -> None:
-        """Make room for the next request."""
         self.request = None
 
     def cancel(self) -> None:
@@ -121,7 +120,6 @@ class CurrentRequest:
             self._call(request, request.on_writable)
 
     def failed(self, request: HttpRequest, error: Exception) -> HttpResponse:
-        """Log an exception of a handler, and return the response for it."""
         self._logger.error(
             "HTTP handler failed",
             error=error,

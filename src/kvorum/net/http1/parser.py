@@ -179,7 +179,6 @@ class RequestParser:
     # --- what httptools calls -------------------------------------------------------------------------------
 
     def on_message_begin(self) -> None:
-        """Start a request at its first byte."""
         self.request = HttpRequest(self._owner)
         self._in_head = True
         self._head_bytes = self._seen_bytes = self._host_headers = self._body_bytes = 0
@@ -246,7 +245,6 @@ class RequestParser:
             self._server.buffered.used += len(piece)
 
     def on_message_complete(self) -> None:
-        """Queue a complete request."""
         if self._upgrading:
             return
         request, self.request = self.request, None

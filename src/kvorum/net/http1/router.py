@@ -75,7 +75,6 @@ class Router:
                 route.chain = interceptors.of_route(path)
 
     def add(self, methods: str | Iterable[str], path: str, route: Route) -> None:
-        """Register a route; see `HttpServer.route`."""
         assert path.startswith("/"), path
         if self._interceptors is not None:
             route.chain = self._interceptors.of_route(path)

@@ -97,7 +97,6 @@ def error_response(status: int, text: str, headers: Sequence[tuple[str, str]] = 
 
 
 def json_response(value: object, status: int = 200) -> HttpResponse:
-    """Return a value as compact JSON."""
     return HttpResponse(status, json.dumps(value, separators=(",", ":")).encode(), (APPLICATION_JSON,))
 
 
@@ -257,7 +256,6 @@ class HttpRequest(CallRecord):
         self._exchange.note_unsent(self, size)
 
     def end(self, piece: bytes = b"") -> None:
-        """End a stream, with an optional last piece."""
         self._exchange.end(self, piece)
 
     def take_over(self, protocol: asyncio.Protocol) -> bool:

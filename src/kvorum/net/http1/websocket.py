@@ -58,7 +58,6 @@ def handshake_refusal(request: HttpRequest) -> HttpResponse | None:
 
 
 def _has_token(request: HttpRequest, name: bytes, token: bytes) -> bool:
-    """Return whether a header has a token in one of its lists."""
     return any(
         token == part.strip().lower()
         for key, value in request.headers
@@ -145,7 +144,6 @@ class WebSocket(asyncio.Protocol):
         await self._writable.wait()
 
     def extra_info(self, name: str) -> Any:
-        """Return what the transport knows, or None."""
         return None if self._transport is None else self._transport.get_extra_info(name)
 
     # --- what the transport calls ---------------------------------------------------------------------------
@@ -198,7 +196,6 @@ class WebSocket(asyncio.Protocol):
         return self._scheduled
 
     def pause_writing(self) -> None:
-        """Wait for the client to read."""
         self._writable.clear()
         if self._transport is not None:
             self._server.unsent.note(self, self._transport.get_write_buffer_size())
@@ -220,7 +217,6 @@ class WebSocket(asyncio.Protocol):
             self._transport.abort()
 
     def drop_body(self) -> None:
-        """Free the messages that will not be answered."""
         self._end_conversation()
 
     def sweep(self, now: float) -> bool:
@@ -242,14 +238,12 @@ class WebSocket(asyncio.Protocol):
         return True
 
     def quiet_since(self) -> float:
-        """Return since when the server has only waited for the client, or infinity."""
         return self._quiet_since
 
     def is_used(self) -> bool:
         return self._is_used
 
     def idle_bytes(self) -> int:
-        """Return an estimate of the memory that no pool counts."""
         return PLAIN_BYTES if self.extra_info("ssl_object") is None else TLS_BYTES
 
     def activity(self) -> object:

@@ -229,7 +229,6 @@ class ClientEngine:
         self._open(call, headers, message)
 
     def send(self, call: ClientCall, message: bytes) -> None:
-        """Send a further message."""
         if call.closed:
             return
         if not call.id:

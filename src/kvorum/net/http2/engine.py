@@ -273,7 +273,6 @@ class Engine(ConnectionControl):
         return pos, False
 
     def _reopen_window(self) -> None:
-        """Reopen the connection's receive window with one WINDOW_UPDATE."""
         increment = CONNECTION_RECEIVE_WINDOW - self.receive_window
         self.receive_window += increment
         self._control(frames.window_update_frame(0, increment))
@@ -418,7 +417,6 @@ class Engine(ConnectionControl):
         return request, timeout_seconds
 
     def _open(self, stream_id: int, request: Request, timeout_seconds: float, flags: int) -> None:
-        """Open the stream of an accepted request."""
         self.requests += 1
         stream = self.stream_factory.new_stream(stream_id, request, self.initial_send_window, timeout_seconds)
         self.streams[stream_id] = stream
@@ -428,7 +426,6 @@ class Engine(ConnectionControl):
             self._ended_without_content(stream)
 
     def _ended_without_content(self, stream: Stream) -> None:
-        """Handle a request that ends with its headers."""
         stream.state = HALF_CLOSED
         if stream.request.content_length > 0:
             self._stream_error(stream.id, PROTOCOL_ERROR)

@@ -55,7 +55,6 @@ _END_STREAM: Final = frames.END_STREAM
 
 
 def _queue_of(stream: Stream) -> SendQueue:
-    """Return the queue for a stream's next message."""
     outgoing = stream.outgoing
     if outgoing is None:
         outgoing = stream.outgoing = SendQueue()
@@ -332,7 +331,6 @@ class Outbound:
         self._close(stream)
 
     def unsent_of(self, stream: Stream) -> int:
-        """Return how many bytes of the stream wait to be sent."""
         return stream.outgoing.size if stream.outgoing is not None else 0
 
     @property
@@ -427,7 +425,6 @@ class Outbound:
                 _release_sent_part(queue.chunks)
 
     def _data_frame(self, stream: Stream, outgoing: SendQueue) -> None:
-        """Send one DATA frame of the queued data."""
         room = min(min(stream.send_window, self.send_window), self.send_budget)  # mypyc compiles only pairs
         size = min(min(outgoing.size, room), self.peer_frame_size)
         before = outgoing.size
@@ -495,7 +492,6 @@ class Outbound:
             del self.reset_ids[next(iter(self.reset_ids))]
 
     def check_sending(self) -> None:
-        """Assert the invariants of the class, for tests."""
         assert len(self.reset_ids) <= REMEMBERED_RESETS
         assert self.headers.keys() <= self.streams.keys()
         assert self.header_bytes == sum(self.headers.values())
@@ -516,5 +512,4 @@ class Outbound:
 
 
 def _prefix(size: int) -> bytes:
-    """Return the prefix of an uncompressed message."""
     return _PREFIXES[size] if size < 512 else _PACK_PREFIX(0, size)

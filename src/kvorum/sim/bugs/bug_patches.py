@@ -43,7 +43,6 @@ def forget_vote(original: Function) -> Function:
 
 
 def accept_any_log(_original: Function) -> Function:
-    """Accept every candidate's log as up to date."""
     return lambda log, last_index, last_term: True
 
 
@@ -59,8 +58,6 @@ def ignore_terms(original: Function) -> Function:
 
 
 def drop_hard_state(original: Function) -> Function:
-    """Drop term and vote from the recovered log."""
-
     def recover(*arguments: Any, **options: Any) -> Any:
         recovered = original(*arguments, **options)
         return recovered._replace(state=HardState(0, NONE, recovered.state.commit))
@@ -72,8 +69,6 @@ def drop_hard_state(original: Function) -> Function:
 
 
 def commit_any_term(_original: Function) -> Function:
-    """Commit whatever a majority has, of any term."""
-
     def maybe_commit(raft: Raft) -> bool:
         matched = sorted(pr.match for member, pr in raft.progress.items() if member in raft.config.voters)
         index = matched[(len(matched) - 1) // 2] if matched else 0
@@ -87,7 +82,6 @@ def commit_any_term(_original: Function) -> Function:
 
 
 def match_by_index(_original: Function) -> Function:
-    """Compare logs without comparing terms."""
     return lambda log, index, term: log.offset <= index <= log.last_index
 
 
@@ -130,8 +124,6 @@ def send_full_commit_index(original: Function) -> Function:
 
 
 def drop_last_entry(original: Function) -> Function:
-    """Drop the last entry of the recovered log."""
-
     def recover(*arguments: Any, **options: Any) -> Any:
         recovered = original(*arguments, **options)
         return recovered._replace(entries=recovered.entries[:-1])
@@ -150,8 +142,6 @@ def do_nothing(_original: Function) -> Function:
 
 
 def read_without_quorum(original: Function) -> Function:
-    """Answer from the current commit index, without heartbeats."""
-
     def read_index(raft: Raft, m: Message) -> None:
         if raft.log.term(raft.log.committed) != raft.term:
             original(raft, m)
@@ -164,8 +154,6 @@ def read_without_quorum(original: Function) -> Function:
 
 
 def read_before_term_commit(_original: Function) -> Function:
-    """Do not wait for the term's first commit."""
-
     def read_index(raft: Raft, m: Message) -> None:
         raft.reads.add(raft.log.committed, m)
         raft.reads.acknowledge(raft.id, raft.reads.context())
@@ -176,13 +164,10 @@ def read_before_term_commit(_original: Function) -> Function:
 
 
 def read_before_applied(original: Function) -> Function:
-    """Treat every index as applied."""
     return lambda reads, applied_index: original(reads, 1 << 60)
 
 
 def confirm_latest_read(original: Function) -> Function:
-    """Treat any response as the response to the latest request."""
-
     def confirmed(reads: Any, context: bytes, index: int) -> None:
         asked = reads._asked
         original(reads, asked.contexts[-1] if asked is not None else context, index)
@@ -194,13 +179,10 @@ def confirm_latest_read(original: Function) -> Function:
 
 
 def accept_any_change(_original: Function) -> Function:
-    """Accept every change at any time."""
     return lambda raft, kind, data, pending: ""
 
 
 def count_only_new_voters(_original: Function) -> Function:
-    """Count only the incoming voters."""
-
     def maybe_commit(raft: Raft) -> bool:
         matched = sorted(pr.match for member, pr in raft.progress.items() if member in raft.config.voters)
         index = matched[(len(matched) - 1) // 2] if matched else 0
@@ -247,8 +229,6 @@ def count_replaced_entries(original: Function) -> Function:
 
 
 def count_unsynced_copy(original: Function) -> Function:
-    """Count the leader's copy of an entry before it is synced."""
-
     def maybe_commit(raft: Raft) -> bool:
         own = raft.progress.get(raft.id)
         if own is None or raft.role != LEADER:
@@ -262,8 +242,6 @@ def count_unsynced_copy(original: Function) -> Function:
 
 
 def skip_sync_after_restart(_original: Function) -> Function:
-    """Do not sync the log that a restart has read."""
-
     def clear_tail(wal: Any, tail: Any, size: int, is_dirty: bool) -> None:
         if is_dirty:
             wal._disk.pwrite(tail.handle, bytes(size - wal._offset), wal._offset)

@@ -102,14 +102,11 @@ class SyncedLog:
         self.note_reached()
 
     def note_reached(self) -> None:
-        """Record how far the log reaches in the present term."""
         self.reached[self.term] = max(self.reached.get(self.term, 0), self.last)
 
 
 @final
 class _LastCheck:
-    """A member's state at its last check."""
-
     __slots__ = ("acknowledged", "applied", "committed", "config", "key", "steps", "terms")
 
     def __init__(self) -> None:
@@ -123,8 +120,6 @@ class _LastCheck:
 
 
 class RaftChecker:
-    """Checks the invariants of all members (see the module)."""
-
     def __init__(self, trace: Trace, members: dict[int, SimulatedMember], founders: int) -> None:
         self._trace: Final = trace
         self._members = members
@@ -144,7 +139,6 @@ class RaftChecker:
     # --- steps of a member ----------------------------------------------------------------------------------
 
     def check(self, member: SimulatedMember) -> None:
-        """Check a member after one of its steps."""
         running = member.running
         if running is None:
             return
@@ -443,7 +437,6 @@ class RaftChecker:
         return first
 
     def installed(self, member: SimulatedMember, index: int) -> None:
-        """Record that a member replaced its state with a snapshot."""
         self._seen[member.id].applied = index
 
     def configured(self, member: SimulatedMember, index: int) -> None:

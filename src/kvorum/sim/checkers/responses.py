@@ -99,7 +99,6 @@ LOST: Final = "no-lost-write"
 
 
 def take_revision(response: Any) -> int:
-    """Remove a response's header and return its revision."""
     revision = int(response.header.revision)
     response.ClearField("header")
     return revision
@@ -133,8 +132,6 @@ class Operation:
 
 
 class Oracle:
-    """Checks the clients' operations against the entries that members apply (see the module)."""
-
     def __init__(self) -> None:
         self.model = Model()
         self.operations: Final[list[Operation]] = []
@@ -152,7 +149,6 @@ class Oracle:
     # --- operations of clients ------------------------------------------------------------------------------
 
     def begin(self, client: str, kind: str, request: ProtobufMessage, now: float) -> Operation:
-        """Record that a client sends a request."""
         number = len(self.operations) + 1
         operation = Operation(number, client, kind, request, now, self._floor)
         self.operations.append(operation)
@@ -164,7 +160,6 @@ class Oracle:
         operation.shown = self._shown.get(run, 0)
 
     def assign_id(self, request_id: int, number: int) -> None:
-        """Record the request ID that a member gives to an operation."""
         self._by_id.setdefault(request_id, []).append(self.operations[number - 1])
 
     def _operation_of(self, request: InternalRaftRequest) -> Operation | None:

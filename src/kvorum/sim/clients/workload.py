@@ -52,7 +52,6 @@ class Workload:
             self._seen[kv.key] = (kv.mod_revision, kv.value)
 
     def read(self) -> tuple[str, Message]:
-        """Return a linearizable read."""
         return "read", self._range()
 
     def next(self) -> tuple[str, Message]:

@@ -75,7 +75,6 @@ class MembershipFaults:
         return newcomer is not None
 
     def remove(self) -> None:
-        """Propose to remove a member."""
         at = self._random_run()
         if at is None:
             return
@@ -176,7 +175,6 @@ class MembershipFaults:
     # --- new members ----------------------------------------------------------------------------------------
 
     def _start_added_members(self) -> None:
-        """Start the proposed members that the cluster has added."""
         cluster = self._cluster
         for member_id, (member, info) in list(self._waiting.items()):
             if any(member_id in other.require().node.cluster.members for other in cluster.up):

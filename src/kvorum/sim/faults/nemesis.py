@@ -55,7 +55,6 @@ class Nemesis:
         self._over = False
 
     def start(self) -> None:
-        """Begin the storm."""
         self._schedule()
 
     def _schedule(self) -> None:
@@ -349,7 +348,6 @@ class Nemesis:
             self._cluster.trace.fault(f"{member.name} loses its power when it installs a snapshot")
 
     def _commit_error(self) -> None:
-        """Make the database's next commit fail."""
         member = self._random_member()
         if member is not None:
             member.machine.fail_next_commit = True
@@ -375,5 +373,4 @@ class Nemesis:
 
 
 def names_of(members: Sequence[SimulatedMember]) -> str:
-    """Return the names of members, for the trace."""
     return " ".join(member.name for member in members) or "nobody"

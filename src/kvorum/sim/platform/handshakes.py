@@ -17,8 +17,6 @@ class SimulatedTls:
 
 @final
 class _Handshake(asyncio.Protocol):
-    """A connection during its handshake."""
-
     def __init__(self, seconds: float) -> None:
         self._seconds: Final = seconds
         self._transport: asyncio.Transport

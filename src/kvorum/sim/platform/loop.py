@@ -77,7 +77,6 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         return task
 
     def cancel_tasks(self) -> None:
-        """Cancel all tasks that are not done."""
         for task in list(self._tasks):
             task.cancel()
         self.run_until_complete(asyncio.sleep(0))

@@ -215,7 +215,6 @@ class RecordingWal:
     def prepare(
         self, hard_state: HardState | None, entries: Sequence[Entry], received: WalSnapshot | None = None
     ) -> Batch:
-        """Record the batch and prepare it (see ``Wal.prepare``)."""
         self.prepared.append(WrittenBatch(hard_state, tuple(entries), received))
         return self._wal.prepare(hard_state, entries, received)
 
@@ -256,7 +255,6 @@ class SimulatedWriter:
 
     @property
     def busy(self) -> bool:
-        """Whether a batch is in progress."""
         return self._done is not None
 
     def stalled_seconds(self) -> float:

@@ -72,7 +72,6 @@ class Network:
             self._start(link, message)
 
     def delay(self) -> float:
-        """Return the delay of a message that is sent now."""
         return self.delay_seconds * (0.2 + self._dice.expovariate(1.0))
 
     def carry(self, link: tuple[int, int], size_bytes: int) -> None:

@@ -90,7 +90,6 @@ class Process(asyncio.BaseEventLoop):
         *args: *Ts,
         context: contextvars.Context | None = None,
     ) -> asyncio.TimerHandle:
-        """Call ``callback`` at a time of this process's clock."""
         return self.call_later(when - self.time(), callback, *args, context=context)
 
     def call_soon[*Ts](
@@ -242,7 +241,6 @@ class Process(asyncio.BaseEventLoop):
     async def create_connection(  # only the arguments that the peer client uses
         self, protocol_factory: Callable[[], Any], host: Any = None, port: Any = None, **_: Any
     ) -> tuple[Any, Any]:
-        """Connect to another member."""
         return await self._environment.dial(self, protocol_factory, host)
 
     async def subprocess_exec(
@@ -275,7 +273,6 @@ class Process(asyncio.BaseEventLoop):
 
 
 def _do_work[T](done: asyncio.Future[T], work: Callable[..., T], arguments: Sequence[Any]) -> None:
-    """Run a thread's job and set its result."""
     try:
         result = work(*arguments)
     except Exception as error:
@@ -296,11 +293,9 @@ class _Pipe(asyncio.Transport):
         self.on_end: Callable[[bytes], None] = lambda _written: None
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Keep the bytes for the program."""
         self._written.extend(data)
 
     def write_eof(self) -> None:
-        """End the program's input."""
         self.on_end(bytes(self._written))
 
     def is_closing(self) -> bool:
@@ -313,8 +308,6 @@ class _Pipe(asyncio.Transport):
 
 @final
 class Program(asyncio.SubprocessTransport):
-    """A program that the member started."""
-
     def __init__(self, process: Process, protocol: asyncio.SubprocessProtocol) -> None:
         super().__init__()
         self._protocol: Final = protocol
@@ -344,15 +337,12 @@ class Program(asyncio.SubprocessTransport):
         self._protocol.process_exited()
 
     def get_pid(self) -> int:
-        """Return a fixed process ID."""
         return 1
 
     def get_returncode(self) -> int | None:
-        """Return the exit code, or None while the program runs."""
         return self._code
 
     def get_pipe_transport(self, fd: int) -> asyncio.BaseTransport | None:
-        """Return the member's end of a pipe."""
         return self.pipe
 
     def is_closing(self) -> bool:

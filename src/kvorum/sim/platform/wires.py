@@ -280,7 +280,6 @@ class ConnectionEnd(asyncio.Transport):
         self._lose(None)
 
     def abort(self) -> None:
-        """Drop the connection and its buffered data."""
         self._closing = True
         self._sent.clear()
         self._size = 0
@@ -288,20 +287,16 @@ class ConnectionEnd(asyncio.Transport):
         self.other.schedule_probe()
 
     def is_closing(self) -> bool:
-        """Return whether this end was closed, or the connection is lost."""
         return self._closing or self.is_gone
 
     def pause_reading(self) -> None:
-        """Stop reading until ``resume_reading``."""
         self._reading = False
 
     def resume_reading(self) -> None:
-        """Continue reading, beginning with the data that arrived meanwhile."""
         self._reading = True
         self.other.schedule_delivery()
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """Set how many bytes may be buffered before the protocol must pause."""
         self._high = self._high if high is None else high
 
     def get_write_buffer_size(self) -> int:

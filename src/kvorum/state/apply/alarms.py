@@ -57,7 +57,6 @@ class Alarms:
         return [name_of(kind) for kind in sorted(self._raised)]
 
     def is_raised(self, alarm: int) -> bool:
-        """Return whether any member has raised the alarm."""
         return bool(self._raised.get(alarm))
 
     def activate(self, member_id: int, alarm: int) -> AlarmMember:

@@ -38,7 +38,6 @@ _NESTED_TXN_FIELD: Final = 4
 
 
 def range_of(r: RangeRequest) -> RangeOp:
-    """Convert a RangeRequest."""
     return RangeOp(
         r.key,
         r.range_end,
@@ -57,12 +56,10 @@ def range_of(r: RangeRequest) -> RangeOp:
 
 
 def put_of(r: PutRequest) -> PutOp:
-    """Convert a PutRequest."""
     return PutOp(r.key, r.value, r.lease, r.prev_kv, r.ignore_value, r.ignore_lease)
 
 
 def delete_of(r: DeleteRangeRequest) -> DeleteOp:
-    """Convert a DeleteRangeRequest."""
     return DeleteOp(r.key, r.range_end, r.prev_kv)
 
 

@@ -194,7 +194,6 @@ class _Page:
             size += sum(map(len, kvs))
 
     def add(self, kvs: list[bytes]) -> None:
-        """Pass on the next key-values."""
         self._pass_on([without_value(kv) for kv in kvs] if self._keys_only else kvs)
 
     def _pass_on(self, kvs: list[bytes]) -> None:

@@ -330,7 +330,6 @@ class TxnRun:
         return self._size > min(allowed, limits.MAX_SEND_BYTES)
 
     def whole_response(self) -> bytes:
-        """Return ``response`` in one piece."""
         return joined(self._pieces if self._size <= _SHORT_BYTES else self.response())
 
     def response(self) -> list[Piece]:

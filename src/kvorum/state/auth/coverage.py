@@ -40,7 +40,6 @@ class Coverage:
         """Stands for this object in ``KeySet.covered``, which may be kept for longer."""
 
     def equals(self, other: Coverage) -> bool:
-        """Return whether both have the same keys."""
         return self._begins == other._begins and self._ends == other._ends
 
     def _end_at(self, key: bytes) -> bytes | None:

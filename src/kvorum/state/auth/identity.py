@@ -51,7 +51,6 @@ ANONYMOUS: Final = Identity("", 0)
 
 @lru_cache(_CACHED)
 def identity_of(username: str, revision: int) -> Identity:
-    """Return the identity of a user at a revision of the auth store."""
     return Identity(username, revision)
 
 

@@ -194,7 +194,6 @@ class JwtTokens:
         return None if now >= expires_at or now < not_before else identity
 
     def owner_of(self, token: str) -> str:
-        """Return the name of the token's user, or "" if it is invalid."""
         found = self.identify(token, 0)
         return "" if found is None else found.username
 

@@ -386,7 +386,6 @@ class AuthStore:
         return _ALL_KEYS if access.is_root else access.readable
 
     def has_role(self, name: str, role: str) -> bool:
-        """Return whether the user exists and has the role."""
         access = self._permissions_of(name)
         return access is not None and role in access.roles
 
@@ -432,7 +431,6 @@ class AuthStore:
         return errors.ERR_PERMISSION_DENIED()
 
     def _covers(self, access: UserPermissions, kinds: tuple[int, int], key: bytes, range_end: bytes) -> bool:
-        """Return whether a user's permissions of these kinds cover a key or a range."""
         permitted = access.readable if kinds == _READ_KINDS else access.writable
         if not range_end:
             return permitted.has(key)

@@ -119,7 +119,6 @@ class SimpleTokens:
         return found.user
 
     def owner_of(self, token: str) -> str:
-        """Return the name of the token's user, or "" if it is invalid."""
         found = self._tokens.get(token.partition(".")[0])
         return "" if found is None or found.expires_at < self._clock() else found.user.username
 
@@ -178,19 +177,15 @@ class NoTokens:
     is_logged = False
 
     def identify(self, token: str, revision: int) -> Identity | None:
-        """Return None: tokens are disabled."""
         return None
 
     def owner_of(self, token: str) -> str:
-        """Return "": tokens are disabled."""
         return ""
 
     def is_foreign(self, token: str) -> bool:
-        """Return False: tokens are disabled."""
         return False
 
     def index_of(self, token: str) -> int:
-        """Return 0: tokens are disabled."""
         return 0
 
     def assign(self, username: str, revision: int, prefix: str, index: int) -> str:

@@ -50,7 +50,6 @@ class Deadlines[Name: (int, bytes)]:
         return self._at.get(name)
 
     def set(self, name: Name, at: float) -> None:
-        """Set or replace the deadline of an ID."""
         queued = self._queued.get(name)
         self._at[name] = at
         if queued is None or at < queued[0]:
@@ -59,7 +58,6 @@ class Deadlines[Name: (int, bytes)]:
             self._clean()
 
     def remove(self, name: Name) -> None:
-        """Remove an ID's deadline, if it has one."""
         if self._at.pop(name, None) is not None:
             del self._queued[name]
             self._clean()

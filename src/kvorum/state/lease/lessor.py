@@ -310,7 +310,6 @@ class Lessor:
         return name_of(lease_id) in self._ttl
 
     def count_without_keys(self) -> int:
-        """Return the number of leases to which no key is attached."""
         return len(self._ttl) - len(self._keys)
 
     def lease_of(self, key: bytes) -> int:

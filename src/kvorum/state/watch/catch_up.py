@@ -69,7 +69,6 @@ class CatchUp:
         """Streams with blocked watchers and room in their queues."""
 
     def add(self, watcher: Watcher, cursor: int) -> None:
-        """Let a watcher catch up from a revision on."""
         if not self.unsynced:
             self._hub.on_unsynced()
         self.unsynced.add(watcher, cursor)

@@ -235,7 +235,6 @@ class Deliverer:
         return self._hub.header(revision)
 
     def block_full(self, watchers: list[Watcher], revision: int) -> None:
-        """Block those of the watchers whose queue is full."""
         bound = self._hub.queue_bound()
         full = [
             watcher

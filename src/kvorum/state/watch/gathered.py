@@ -60,7 +60,6 @@ class GatheredEvents:
         return True
 
     def take(self) -> list[tuple[list[Watcher], list[Event]]]:
-        """Remove and return all lists with their events."""
         taken = list(self._lists.values())
         self._lists.clear()
         self._size_bytes = self.watchers = 0

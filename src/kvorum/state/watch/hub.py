@@ -173,7 +173,6 @@ class WatchHub:
             self.catch_up.add(watcher, next_revision)
 
     def stop(self, watcher: Watcher) -> None:
-        """Remove a watcher from its place."""
         if watcher.ended:
             return
         if watcher.group is not self.synced:
@@ -289,12 +288,10 @@ class WatchHub:
         self._is_gathering = True
 
     def end_gathering(self) -> None:
-        """Queue the events that ``notify`` has gathered."""
         self._is_gathering = False
         self.deliver_gathered()
 
     def deliver_gathered(self) -> None:
-        """Queue the events that ``notify`` has gathered so far."""
         if not self.gathered.watchers:
             return
         deliverer = self.deliverer
@@ -381,7 +378,6 @@ class WatchHub:
         self.responses_written(stream.queued_bytes, events)
 
     def note_ready(self, stream: WatchStream) -> None:
-        """List a stream that has something to write."""
         stream.ready = True
         self._ready.append(stream)
         if len(self._ready) == 1:

@@ -110,7 +110,6 @@ def _height[T](node: _Node[T] | None) -> int:
 
 
 def _refresh[T](node: _Node[T]) -> None:
-    """Recalculate height and farthest end from the children."""
     left, right = node.left, node.right
     farthest = node.end
     height = 0

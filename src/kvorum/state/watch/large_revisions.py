@@ -224,7 +224,6 @@ def _form_of(watcher: Watcher) -> tuple[int, int]:
 
 
 def _section(by_key: list[tuple[int, bytes]], watcher: Watcher) -> Section:
-    """Return the section of the changes that match a watcher."""
     begin = bisect_left(by_key, watcher.key, key=_key_of)
     if watcher.single:
         return begin, bisect_right(by_key, watcher.key, begin, key=_key_of)
@@ -281,7 +280,6 @@ class LargeRevisions:
         return self._current, self._steps
 
     def end_current(self) -> None:
-        """Remove the revision in progress."""
         self._current = None
         self._steps = iter(())
 
@@ -295,5 +293,4 @@ def first_long_revision(matched: list[tuple[list[Watcher], EventBatch]], until: 
 
 
 def is_first_alone(changes: list[Change]) -> bool:
-    """Return whether the first change is the only one of its revision."""
     return len(changes) == 1 or (len(changes) > 1 and changes[0][0] < changes[1][0])

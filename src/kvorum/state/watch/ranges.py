@@ -47,7 +47,6 @@ class RangeIndex[T]:
         return len(self._lengths) + len(self._from) + len(self._tree)
 
     def get(self, start: bytes, end: bytes | None) -> T | None:
-        """Return the value of a range, None if the range is not in the index."""
         return self._values.get((start, end))
 
     def values(self) -> list[T]:

@@ -343,7 +343,6 @@ def match_events(
 
 
 def created(header: bytes, watch_id: int) -> bytes:
-    """Return the response to a create request."""
     return header + encode_id(watch_id) + _CREATED
 
 
@@ -353,7 +352,6 @@ def refused(header: bytes, watch_id: int, reason: str) -> bytes:
 
 
 def canceled(header: bytes, watch_id: int) -> bytes:
-    """Return the response to a cancel request."""
     return header + encode_id(watch_id) + _CANCELED
 
 

@@ -308,7 +308,6 @@ class WatchStream:
         return size
 
     def first(self) -> Response | None:
-        """Return the next response to write, None if there is none."""
         return self.queue[0] if self.queue else None
 
     def next_batch(self, max_bytes: int) -> list[bytes]:

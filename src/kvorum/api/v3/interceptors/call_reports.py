@@ -90,7 +90,6 @@ class SlowLog(Interceptor):
         return None if is_stream else self
 
     def end(self, call: CallRecord) -> None:
-        """Log a call if it was slow."""
         assert isinstance(call, UnaryCall)
         now = self._clock()
         seconds = now - call.started

@@ -22,7 +22,6 @@ class ReadTimes(Interceptor):
         self._clock: Final = clock
 
     def for_method(self, path: str, is_stream: bool) -> Interceptor | None:
-        """Choose the methods that read keys."""
         return self if path in (RANGE, TXN) else None
 
     def end(self, call: CallRecord) -> None:
