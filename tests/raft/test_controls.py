@@ -53,8 +53,9 @@ def test_uncommitted_entries_are_listed_apart_from_committed_ones():
 
 
 def test_the_status_has_the_fields_of_etcd():
-    status = led()[1].raft.status()
-    assert (status.first_index, status.last_index, status.stable_index) == (1, 4, 4)
+    raft = led()[1].raft
+    status = raft.status()
+    assert (status.first_index, status.last_index, raft.core.log.stable) == (1, 4, 4)
     assert status.fields() == {
         "id": "1",
         "term": 2,

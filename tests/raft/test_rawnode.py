@@ -254,7 +254,7 @@ def test_uncommitted_entries_are_limited_by_size() -> None:
     node.propose([b""])
     assert node.status().last_index == before + 1
     drain(node)
-    assert node.status().uncommitted_size == 0
+    assert node.core.uncommitted_size == 0
 
 
 def test_a_refused_change_does_not_count_as_uncommitted() -> None:
@@ -263,7 +263,7 @@ def test_a_refused_change_does_not_count_as_uncommitted() -> None:
     node.propose_conf_change(ConfChange(CONF_CHANGE_ADD_NODE, 1, b"x" * 50))
     node.propose_conf_change(ConfChange(CONF_CHANGE_ADD_NODE, 1, b"x" * 50))
     drain(node)
-    assert node.status().uncommitted_size == 0
+    assert node.core.uncommitted_size == 0
 
 
 def test_restart() -> None:

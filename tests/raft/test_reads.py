@@ -184,7 +184,7 @@ def test_pending_reads_are_limited() -> None:
     cluster.isolate(1)
     for n in range(RAFT_MAX_PENDING_READS + 5):
         cluster[1].raft.read_index(b"%d" % n)
-    assert cluster[1].raft.status().pending_reads == RAFT_MAX_PENDING_READS
+    assert len(cluster[1].raft.core.reads) == RAFT_MAX_PENDING_READS
 
 
 def test_read_of_an_etcd_member_is_answered_in_etcds_format() -> None:

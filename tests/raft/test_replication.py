@@ -249,7 +249,7 @@ def test_entries_replaced_while_being_written() -> None:
     follower.raft.step(Message(MSG_APP, to=2, from_=3, term=3, index=4, log_term=2, commit=5, entries=new))
     follower.raft.check_invariants()
     follower.persist()
-    assert follower.raft.status().stable_index == 4
+    assert follower.raft.core.log.stable == 4
     follower.take()
     assert follower.machine.data == [b"old 4", b"new 5"], "a majority has them"
     assert follower.raft.durable_index == 4
@@ -434,7 +434,7 @@ def test_window_is_limited_by_messages() -> None:
     # Empty appends contain the commit index of the entries already sent.
     assert appends_to(cluster, 3) == [1, 0, 1, 0, 1]
     cluster.sent.clear()
-    assert cluster[1].raft.status().progress[3].inflight_messages == 3
+    assert cluster[1].raft.core.progress[3].inflights.count == 3
     cluster[1].raft.step(Message(MSG_HEARTBEAT_RESP, to=1, from_=3, term=2))
     cluster.settle()
     assert appends_to(cluster, 3) == [0]
@@ -449,9 +449,9 @@ def test_window_is_limited_by_bytes() -> None:
     cluster.isolate(3)
     for _ in range(5):
         cluster.propose(1, b"x" * 60)
-    status = cluster[1].raft.status().progress[3]
-    assert (status.inflight_messages, status.inflight_bytes) == (2, 120)
-    assert status.is_paused
+    progress = cluster[1].raft.core.progress[3]
+    assert (progress.inflights.count, progress.inflights.size_bytes) == (2, 120)
+    assert progress.is_paused()
 
 
 def test_appends_are_limited_by_size() -> None:

@@ -297,11 +297,9 @@ class Gate:
         shown = token_of(call.request.fields)
         if shown is not None:
             return self._auth.tokens.owner_of(shown.removeprefix("Bearer "))
-        return (
-            self._certificate_user(call.request.fields, call.connection).username
-            if self.by_certificate
-            else ""
-        )
+        if not self.by_certificate:
+            return ""
+        return self._certificate_user(call.request.fields, call.connection).username
 
     def _certificate_user(self, fields: list[tuple[str, str]], connection: TransportInfo) -> Identity:
         """Return the user that the connection's certificate names, unless a JSON gateway sent the request."""

@@ -6,10 +6,11 @@ the client must be root there. v2's root is never enough while authentication is
 a member of etcd lets any client enable authentication for v2, and so become root there.
 """
 
-from typing import Any, Final, NamedTuple, final
+from dataclasses import dataclass
+from typing import NamedTuple, final
 
 from kvorum.api.http.v3_users import V3Users
-from kvorum.api.v2_auth.credentials import Credentials, UpToDate, V2Access
+from kvorum.api.v2_auth.credentials import CallCredentials, Credentials, UpToDate, V2Access
 from kvorum.api.v2_auth.errors import MessageError
 from kvorum.api.v2_auth.guard import V2Guard
 from kvorum.errors import ERR_PERMISSION_DENIED, EtcdError
@@ -20,24 +21,16 @@ from kvorum.telemetry.logging import Logger
 
 
 @final
+@dataclass(eq=False)
 class MembershipAccess:
     """Checks calls and requests that change the cluster's members."""
 
-    def __init__(
-        self,
-        v3: V3Users,
-        v2: V2Access,
-        guard: V2Guard,
-        up_to_date: UpToDate,
-        position: MemberPosition,
-        log: Logger,
-    ) -> None:
-        self._position: Final = position
-        self._v3: Final = v3
-        self._v2: Final = v2
-        self._guard: Final = guard
-        self.catch_up: Final = up_to_date
-        self._log: Final = log
+    v3: V3Users
+    v2: V2Access
+    guard: V2Guard
+    catch_up: UpToDate
+    position: MemberPosition
+    log: Logger
 
     async def allows(self, request: HttpRequest) -> bool:
         """Return whether an HTTP request may change members.
@@ -48,25 +41,25 @@ class MembershipAccess:
         Raises:
             MessageError: the member's data is wrong, and its users may be wrong too.
         """
-        if not self._position.integrity.may_read:
-            raise MessageError(500, self._position.integrity.refusal().message)
+        if not self.position.integrity.may_read:
+            raise MessageError(500, self.position.integrity.refusal().message)
         if not self._has_users_of_v3():
-            is_root_of_v2 = await self._v2.is_root_of_v2(request)
+            is_root_of_v2 = await self.v2.is_root_of_v2(request)
             if not self._has_users_of_v3():  # they may have been enabled while the password was checked
                 return is_root_of_v2
         try:
             await self.catch_up()  # a follower may have outdated users
-            user = await self._v3.identify(request)
-            refused = self._v3.store.refuses_admin(user)
+            user = await self.v3.identify(request)
+            refused = self.v3.store.refuses_admin(user)
         except EtcdError as error:
             refused = error.with_traceback(None)
         if refused is None:
             return True
-        self._log.warn("refused to change members", {"error": refused.message, "remote-addr": request.peer})
+        self.log.warn("refused to change members", {"error": refused.message, "remote-addr": request.peer})
         return False
 
     def _has_users_of_v3(self) -> bool:
-        return self._v3.store.enabled
+        return self.v3.store.enabled
 
     async def check_call(self, call: UnaryCall) -> None:
         """Refuse a gRPC call that changes members if v2's users decide, and the client is not root there.
@@ -76,10 +69,10 @@ class MembershipAccess:
         Raises:
             EtcdError: ERR_PERMISSION_DENIED.
         """
-        if self._v3.store.enabled or not self._v2.enabled or self._guard.has_token_of_root(call):
+        if self.v3.store.enabled or not self.v2.enabled or self.guard.has_token_of_root(call):
             return
-        if not await self._v2.is_root_of_v2(CallCredentials(call)):
-            self._log.warn(
+        if not await self.v2.is_root_of_v2(CallCredentials(call)):
+            self.log.warn(
                 "refused to change members: users of the v2 API are enabled, and the call shows none with the"
                 " role root",
                 {"method": call.method, "remote-addr": call.peer},
@@ -93,20 +86,3 @@ class V2Auth(NamedTuple):
     credentials: Credentials
     access: V2Access
     membership: MembershipAccess
-
-
-@final
-class CallCredentials:
-    """The credentials of a gRPC call in the form of an HTTP request."""
-
-    def __init__(self, call: UnaryCall) -> None:
-        self._call: Final = call
-        self.method: Final = "POST"
-        self.path: Final = call.method
-        self.peer: Final = call.peer
-
-    def header(self, name: str) -> str | None:
-        return next((value for key, value in self._call.request.fields if key == name), None)
-
-    def extra_info(self, name: str) -> Any:
-        return self._call.connection.extra_info(name)

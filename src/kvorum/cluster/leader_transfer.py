@@ -4,8 +4,9 @@ Source: etcd ``server.go`` (MoveLeader, TransferLeadership).
 """
 
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
 from functools import partial
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum import errors
 from kvorum.cluster.forward import Follower
@@ -13,6 +14,7 @@ from kvorum.cluster.membership import Cluster
 from kvorum.cluster.reconfig_check import Connections
 from kvorum.cluster.reconfigure import longest_connected
 from kvorum.errors import EtcdError, known_error
+from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.timers import Timers, pause
 from kvorum.telemetry.logging import Logger, hex_id
 
@@ -28,14 +30,8 @@ _FORWARD_SECONDS: Final = 0.1
 clients would otherwise wait for the request timeout."""
 
 
-class Transferring(Protocol):
-    """The part of Raft that a transfer uses (``raft.RawNode``)."""
-
-    def transfer_leadership(self, transferee: int) -> None:
-        """Start a transfer of leadership."""
-
-
 @final
+@dataclass(eq=False)
 class LeaderTransfer:
     """Transfers leadership from this member to another one.
 
@@ -44,26 +40,15 @@ class LeaderTransfer:
         timeout_seconds: how long a transfer may take.
     """
 
-    def __init__(
-        self,
-        raft: Transferring,
-        cluster: Cluster,
-        connections: Connections,
-        member: Follower,
-        timers: Timers,
-        log: Logger,
-        *,
-        schedule_round: Callable[[], None],
-        timeout_seconds: float,
-    ) -> None:
-        self._raft: Final = raft
-        self._cluster: Final = cluster
-        self._connections: Final = connections
-        self._member: Final = member
-        self._timers: Final = timers
-        self._log: Final = log
-        self._schedule_round: Final = schedule_round
-        self._timeout_seconds: Final = timeout_seconds
+    raft: RawNode
+    cluster: Cluster
+    connections: Connections
+    member: Follower
+    timers: Timers
+    log: Logger
+    _: KW_ONLY
+    schedule_round: Callable[[], None]
+    timeout_seconds: float
 
     async def move_leader(self, transferee: int) -> None:
         """Transfer leadership to a voter, and return once it is the leader.
@@ -71,9 +56,9 @@ class LeaderTransfer:
         Raises:
             EtcdError: ERR_NOT_LEADER, ERR_BAD_LEADER_TRANSFEREE, ERR_TIMEOUT_LEADER_TRANSFER.
         """
-        if self._member.leader != self._cluster.local_id:
+        if self.member.leader != self.cluster.local_id:
             raise errors.ERR_NOT_LEADER
-        voter = self._cluster.member(transferee)
+        voter = self.cluster.member(transferee)
         if voter is None or voter.is_learner:
             raise errors.ERR_BAD_LEADER_TRANSFEREE
         await self._transfer(transferee, lambda: True)
@@ -85,23 +70,23 @@ class LeaderTransfer:
         give the leadership back. So this member waits only while it is connected to the new leader, and then
         tries the next one. Never raises EtcdError, because the member stops in any case.
         """
-        local, cluster, connections = self._cluster.local_id, self._cluster, self._connections
+        local, cluster, connections = self.cluster.local_id, self.cluster, self.connections
         try:
             for _ in range(len(cluster.voters()) - 1):
-                if self._member.leader != local:
+                if self.member.leader != local:
                     return
                 others = [voter for voter in cluster.voters() if voter.id != local]
                 transferee = longest_connected(others, connections)
                 if transferee is None:
                     raise errors.ERR_UNHEALTHY
                 await self._transfer(transferee, partial(self._is_connected, transferee))
-                if self._member.leader != local:
-                    await pause(self._timers, _FORWARD_SECONDS)
+                if self.member.leader != local:
+                    await pause(self.timers, _FORWARD_SECONDS)
         except EtcdError as error:
-            self._log.warn("leadership transfer failed", local_member_id=hex_id(local), error=error.message)
+            self.log.warn("leadership transfer failed", local_member_id=hex_id(local), error=error.message)
 
     def _is_connected(self, member_id: int) -> bool:
-        return self._connections.active_since(member_id) is not None
+        return self.connections.active_since(member_id) is not None
 
     async def _transfer(self, transferee: int, may_succeed: Callable[[], bool]) -> None:
         """Transfer leadership, and return once the transferee leads or ``may_succeed`` returns False.
@@ -109,26 +94,26 @@ class LeaderTransfer:
         Raises:
             EtcdError: ERR_TIMEOUT_LEADER_TRANSFER.
         """
-        started = self._timers.time()
-        local = hex_id(self._cluster.local_id)
-        self._log.info(
+        started = self.timers.time()
+        local = hex_id(self.cluster.local_id)
+        self.log.info(
             "leadership transfer starting",
             local_member_id=local,
             current_leader_member_id=local,
             transferee_member_id=hex_id(transferee),
         )
-        self._raft.transfer_leadership(transferee)
-        self._schedule_round()
-        while self._member.leader != transferee:
+        self.raft.transfer_leadership(transferee)
+        self.schedule_round()
+        while self.member.leader != transferee:
             if not may_succeed():
                 return
-            if self._timers.time() - started >= self._timeout_seconds:
+            if self.timers.time() - started >= self.timeout_seconds:
                 raise ERR_TIMEOUT_LEADER_TRANSFER
-            await pause(self._timers, _CHECK_SECONDS)
-        self._log.info(
+            await pause(self.timers, _CHECK_SECONDS)
+        self.log.info(
             "leadership transfer finished",
             local_member_id=local,
             old_leader_member_id=local,
             new_leader_member_id=hex_id(transferee),
-            took=f"{self._timers.time() - started:.6f}s",
+            took=f"{self.timers.time() - started:.6f}s",
         )

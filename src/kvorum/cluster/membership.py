@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum import ETCD_VERSION
 from kvorum.base.go_json import json_text
@@ -37,8 +37,8 @@ _V2_VERSION: Final = "/0/version"
 _V2_ATTRIBUTES: Final = re.compile(r"/0/members/([0-9a-fA-F]{1,16})/attributes")
 
 
-class Mirror(Protocol):
-    """A copy of the membership (the v2 tree below ``/0``). It is updated with each change that is applied."""
+class Mirror:
+    """A copy of the membership, updated with each change that is applied. This base class keeps none."""
 
     def member_added(self, member: MemberInfo) -> None:
         """Record a new member."""
@@ -54,26 +54,6 @@ class Mirror(Protocol):
 
     def version_set(self, version: str) -> None:
         """Record the cluster version."""
-
-
-@final
-class _NoMirror:
-    """Does nothing: there is no copy."""
-
-    def member_added(self, member: MemberInfo) -> None:
-        pass
-
-    def member_removed(self, member_id: int) -> None:
-        pass
-
-    def attributes_set(self, member: MemberInfo) -> None:
-        pass
-
-    def raft_attributes_set(self, member: MemberInfo) -> None:
-        pass
-
-    def version_set(self, version: str) -> None:
-        pass
 
 
 @final
@@ -102,7 +82,7 @@ class Cluster:
     ) -> None:
         self.id: Final = cluster_id
         self.local_id: Final = local_id
-        self.mirror: Mirror = _NoMirror()
+        self.mirror = Mirror()
         self.members: Final[dict[int, MemberInfo]] = {}
         self.removed: Final[set[int]] = set()
         self.returning: dict[int, tuple[int, ...]] = {}
@@ -117,7 +97,7 @@ class Cluster:
         self.is_learner = False
         """Whether this member is a learner; cached because every request checks it."""
         self._assumed: Final[set[int]] = set()
-        self._log: Final = log
+        self._log: Final = log or Logger(())
         self._names: Final = {"cluster-id": hex_id(cluster_id), "local-member-id": hex_id(local_id)}
         self.max_learners: Final = max_learners
         self.recover(tables)
@@ -147,8 +127,6 @@ class Cluster:
     def report_recovered(self) -> None:
         """Log what ``recover`` has loaded. Some programs wait for these lines of etcd's after a restart."""
         log = self._log
-        if log is None:
-            return
         if self.downgrade_target is not None:
             log.info(
                 "cluster is downgrading to target version",
@@ -310,12 +288,9 @@ class Cluster:
         if failpoint.enabled:
             failpoint.hit("afterIsMemberExist")
         if member is None:
-            if self._log is not None:
-                self._log.warn(
-                    "skipped attributes update of removed member",
-                    self._names,
-                    updated_peer_id=hex_id(member_id),
-                )
+            self._log.warn(
+                "skipped attributes update of removed member", self._names, updated_peer_id=hex_id(member_id)
+            )
             return
         member = replace(member, name=name, client_urls=tuple(client_urls))
         if member_id in self._assumed:
@@ -345,8 +320,7 @@ class Cluster:
             self._say("set initial cluster version", cluster_version=short)
         else:
             self._say("updated cluster version", {"from": self.version.rpartition(".")[0], "to": short})
-        if self._log is not None:
-            self._log.info("enabled capabilities for version", cluster_version=short)
+        self._log.info("enabled capabilities for version", cluster_version=short)
         self.version = version
         self._cluster_table.put(_VERSION_KEY, version.encode())
         if version == self.downgrade_target:
@@ -419,5 +393,4 @@ class Cluster:
         self.is_learner = self.local is not None and self.local.is_learner
 
     def _say(self, message: str, more: dict[str, object] | None = None, /, **fields: object) -> None:
-        if self._log is not None:
-            self._log.info(message, {**self._names, **(more or {})}, **fields)
+        self._log.info(message, {**self._names, **(more or {})}, **fields)

@@ -9,7 +9,8 @@ mayRemoveMember, mayPromoteMember), ``membership/cluster.go`` (IsReadyTo...), ``
 """
 
 from collections.abc import Sequence
-from typing import Final, Protocol, final
+from dataclasses import KW_ONLY, dataclass
+from typing import Protocol, final
 
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import MemberInfo
@@ -37,7 +38,6 @@ def may_add_voter(voters: Sequence[MemberInfo]) -> bool:
 
 
 def may_remove_voter(voters: Sequence[MemberInfo], member_id: int) -> bool:
-    """Return whether the remaining started members form a majority of the remaining members."""
     staying = [voter for voter in voters if voter.id != member_id]
     return _started(staying) >= majority(len(staying))
 
@@ -52,6 +52,7 @@ def _started(members: Sequence[MemberInfo]) -> int:
 
 
 @final
+@dataclass(eq=False)
 class StrictCheck:
     """Checks changes against the current members and connections.
 
@@ -59,20 +60,18 @@ class StrictCheck:
         enabled: the flag; if false, every change passes.
     """
 
-    def __init__(
-        self, cluster: Cluster, connections: Connections, timers: Timers, log: Logger, *, enabled: bool
-    ) -> None:
-        self._cluster: Final = cluster
-        self._connections: Final = connections
-        self._timers: Final = timers
-        self._log: Final = log
-        self._enabled: Final = enabled
+    cluster: Cluster
+    connections: Connections
+    timers: Timers
+    log: Logger
+    _: KW_ONLY
+    enabled: bool
 
     def before_add(self, member: MemberInfo) -> None:
         """Check an addition. Raises EtcdError: ERR_MEMBER_NOT_ENOUGH_STARTED, ERR_UNHEALTHY."""
-        if not self._enabled:
+        if not self.enabled:
             return
-        voters = self._cluster.voters()
+        voters = self.cluster.voters()
         described = f"{{ID:{hex_id(member.id)} PeerURLs:{list(member.peer_urls)}}}"
         asked: dict[str, object] = {"requested-member-add": described}
         if not member.is_learner and not may_add_voter(voters):
@@ -92,10 +91,10 @@ class StrictCheck:
 
     def before_remove(self, member_id: int) -> None:
         """Check a removal. Raises EtcdError: ERR_MEMBER_NOT_ENOUGH_STARTED, ERR_UNHEALTHY."""
-        member = self._cluster.member(member_id)
-        voters = self._cluster.voters()
+        member = self.cluster.member(member_id)
+        voters = self.cluster.voters()
         is_last = [voter.id for voter in voters] == [member_id]  # learners of etcd would panic at the entry
-        if not (self._enabled or is_last) or (member is not None and member.is_learner):
+        if not (self.enabled or is_last) or (member is not None and member.is_learner):
             return
         asked: dict[str, object] = {"requested-member-remove-id": hex_id(member_id)}
         if not may_remove_voter(voters, member_id):
@@ -104,8 +103,8 @@ class StrictCheck:
                 ERR_MEMBER_NOT_ENOUGH_STARTED(),
                 asked,
             )
-        is_down = self._connections.active_since(member_id) is None
-        if is_down and member_id != self._cluster.local_id:
+        is_down = self.connections.active_since(member_id) is None
+        if is_down and member_id != self.cluster.local_id:
             return  # not part of the active quorum
         active = self._connected(voters)
         if active - 1 < 1 + (len(voters) - 1) // 2:
@@ -118,7 +117,7 @@ class StrictCheck:
 
     def before_promote(self, member_id: int) -> None:
         """Check a promotion. Raises EtcdError: ERR_MEMBER_NOT_ENOUGH_STARTED."""
-        if self._enabled and not may_promote(self._cluster.voters()):
+        if self.enabled and not may_promote(self.cluster.voters()):
             self._refuse(
                 "rejecting member promote request; not enough healthy members",
                 ERR_MEMBER_NOT_ENOUGH_STARTED(),
@@ -127,15 +126,15 @@ class StrictCheck:
 
     def _connected(self, members: Sequence[MemberInfo]) -> int:
         """Count the members that this one has been connected to for long enough, including itself."""
-        since = self._timers.time() - limits.HEALTH_INTERVAL_SECONDS
+        since = self.timers.time() - limits.HEALTH_INTERVAL_SECONDS
         connected = 0
         for member in members:
-            active_since = self._connections.active_since(member.id)
-            is_local = member.id == self._cluster.local_id
+            active_since = self.connections.active_since(member.id)
+            is_local = member.id == self.cluster.local_id
             connected += is_local or (active_since is not None and active_since < since)
         return connected
 
     def _refuse(self, message: str, error: EtcdError, fields: dict[str, object]) -> None:
-        local = {"local-member-id": hex_id(self._cluster.local_id)}
-        self._log.warn(message, {**local, **fields, "error": error.message})
+        local = {"local-member-id": hex_id(self.cluster.local_id)}
+        self.log.warn(message, {**local, **fields, "error": error.message})
         raise error

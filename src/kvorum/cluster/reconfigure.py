@@ -25,7 +25,7 @@ Source: etcd ``server/etcdserver/server.go`` (AddMember, ..., configure, applyCo
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import replace
+from dataclasses import KW_ONLY, dataclass, replace
 from functools import partial
 from typing import Final, Protocol, final
 
@@ -138,21 +138,18 @@ class ReconfigureHost(Protocol):
 
 
 @final
+@dataclass
 class _Waiter:
-    __slots__ = ("change", "check", "done", "encoded", "proposed", "started")
-
-    def __init__(
-        self, change: Change, encoded: ConfChange, check: Check | None, started: float, done: Done
-    ) -> None:
-        self.change = change
-        self.encoded = encoded
-        self.check = check
-        self.started = started
-        self.done = done
-        self.proposed = False
+    change: Change
+    encoded: ConfChange
+    check: Check | None
+    started: float
+    done: Done
+    proposed: bool = False
 
 
 @final
+@dataclass(eq=False)
 class Reconfigure:
     """Proposes and applies one member's membership changes.
 
@@ -165,32 +162,22 @@ class Reconfigure:
         strict: ``--strict-reconfig-check``.
     """
 
-    def __init__(
-        self,
-        raft: RaftMembership,
-        cluster: Cluster,
-        transport: PeerConnections,
-        host: ReconfigureHost,
-        timers: Timers,
-        log: Logger,
-        *,
-        next_id: Callable[[], int],
-        unix_time: Callable[[], float],
-        timeout_seconds: float,
-        strict: bool,
-    ) -> None:
-        self._raft: Final = raft
-        self._cluster: Final = cluster
-        self._transport: Final = transport
-        self._host: Final = host
-        self._timers: Final = timers
-        self._log: Final = log
-        self._next_id: Final = next_id
-        self._unix_time: Final = unix_time
-        self._timeout_seconds: Final = timeout_seconds
-        self._strict: Final = StrictCheck(cluster, transport, timers, log, enabled=strict)
-        self._waiting: Final[dict[int, _Waiter]] = {}
-        self._one_at_a_time: Final = asyncio.Lock()
+    raft: RaftMembership
+    cluster: Cluster
+    transport: PeerConnections
+    host: ReconfigureHost
+    timers: Timers
+    log: Logger
+    _: KW_ONLY
+    next_id: Callable[[], int]
+    unix_time: Callable[[], float]
+    timeout_seconds: float
+    strict: bool
+
+    def __post_init__(self) -> None:
+        self._strict = StrictCheck(self.cluster, self.transport, self.timers, self.log, enabled=self.strict)
+        self._waiting: dict[int, _Waiter] = {}
+        self._one_at_a_time = asyncio.Lock()
         """A client's change holds it from its confirmation until it is applied or refused."""
         self._promotion: tuple[int, ExitStack] | None = None
         """The leader to which the last promotion was forwarded, or NONE, and that promotion's turn."""
@@ -198,7 +185,7 @@ class Reconfigure:
         self._stopped = False
         self._own_removal: tuple[int, int] | None = None
         """The call that has removed this member, and the last voter, whose report it waits for."""
-        self.unsynced_removals: Final[set[int]] = set()
+        self.unsynced_removals: set[int] = set()
         """The removed members that this one, the last voter, would need again after a crash."""
         self.to_leader: LeaderClient | None = None
         """Forwards requests to the leader; None for a member without peers."""
@@ -215,8 +202,8 @@ class Reconfigure:
         Raises:
             EtcdError: ERR_MEMBER_BAD_URLS; or the error of the strict check, the change, or a timeout.
         """
-        peer_urls = parse_peer_urls(urls, self._cluster.version)
-        member_id = request_ids.member_id(peer_urls, "", int(self._unix_time()))
+        peer_urls = parse_peer_urls(urls, self.cluster.version)
+        member_id = request_ids.member_id(peer_urls, "", int(self.unix_time()))
         member = MemberInfo(member_id, peer_urls, is_learner=is_learner)
         check = partial(self._strict.before_add, member)
         return member, await self._configure(conf_changes.adding(member), check, confirm)
@@ -235,7 +222,7 @@ class Reconfigure:
             EtcdError: ERR_MEMBER_BAD_URLS (etcd accepts bad URLs, and every member that applies them panics);
                 or the error of the change, or a timeout.
         """
-        peer_urls = parse_peer_urls(urls, self._cluster.version)
+        peer_urls = parse_peer_urls(urls, self.cluster.version)
         return await self._configure(conf_changes.updating(MemberInfo(member_id, peer_urls)), confirm=confirm)
 
     async def promote_member(
@@ -254,7 +241,7 @@ class Reconfigure:
 
     async def _promote(self, member_id: int, token: str) -> list[MemberInfo]:
         to_leader = self.to_leader
-        deadline = self._timers.time() + self._timeout_seconds
+        deadline = self.timers.time() + self.timeout_seconds
         while to_leader is not None:
             with suppress(errors.ERR_NOT_LEADER):
                 return await self.promote_as_leader(member_id)
@@ -276,9 +263,9 @@ class Reconfigure:
             EtcdError: ERR_NO_LEADER, ERR_TIMEOUT: it was not applied in time, but may be applied later.
         """
         while True:
-            known = self._cluster.member(member_id)
+            known = self.cluster.member(member_id)
             if known is not None and not known.is_learner:
-                return self._cluster.listed()
+                return self.cluster.listed()
             await to_leader.wait_to_retry(deadline)
 
     async def promote_as_leader(self, member_id: int) -> list[MemberInfo]:
@@ -297,14 +284,12 @@ class Reconfigure:
         await self._configure(change, partial(self._check_own_change, change, check))
 
     def _check_own_change(self, change: Change, check: Check) -> None:
-        if not self._raft.is_leader:
+        if not self.raft.is_leader:
             raise errors.ERR_NOT_LEADER
         check()
         if change.member is None:
             self._strict.before_remove(change.member_id)
-        elif (
-            not change.member.is_learner
-        ):  # etcd counts a learner like a voter, and refuses it if one is down
+        elif not change.member.is_learner:  # etcd counts a learner as a voter, and refuses it if one is down
             self._strict.before_add(change.member)
 
     def _check_promotion(self, member_id: int) -> None:
@@ -312,10 +297,10 @@ class Reconfigure:
 
         This runs again when the earlier changes are applied, because one of them may add the learner.
         """
-        if not self._raft.is_leader:
+        if not self.raft.is_leader:
             raise errors.ERR_NOT_LEADER
-        progress = self._raft.status().progress
-        learner, own = progress.get(member_id), progress.get(self._cluster.local_id)
+        progress = self.raft.status().progress
+        learner, own = progress.get(member_id), progress.get(self.cluster.local_id)
         if learner is not None and own is not None and learner.match < own.match * LEARNER_READY_SHARE:
             raise errors.ERR_LEARNER_NOT_READY
         self._strict.before_promote(member_id)
@@ -361,11 +346,11 @@ class Reconfigure:
                 turn.close()  # does nothing if the promotion has ended
 
     async def _confirm(self, confirm: Confirm) -> None:
-        started = self._timers.time()
+        started = self.timers.time()
         try:
             await confirm()
         except errors.ERR_TIMEOUT:
-            raise self._host.timeout_error(started) from None
+            raise self.host.timeout_error(started) from None
 
     async def _wait_turn(self) -> None:
         """Wait until the changes of earlier calls have ended, and take ``_one_at_a_time``.
@@ -375,13 +360,13 @@ class Reconfigure:
         """
         if self._waiting_for_turn >= limits.MAX_WAITING_MEMBER_CHANGES:
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
-        started = self._timers.time()
+        started = self.timers.time()
         self._waiting_for_turn += 1
         try:
-            async with asyncio.timeout(self._timeout_seconds):
+            async with asyncio.timeout(self.timeout_seconds):
                 await self._one_at_a_time.acquire()
         except TimeoutError:
-            raise self._host.timeout_error(started) from None
+            raise self.host.timeout_error(started) from None
         finally:
             self._waiting_for_turn -= 1
 
@@ -394,7 +379,7 @@ class Reconfigure:
             self._waiting.pop(request_id, None)
         if error is not None:
             raise error
-        return self._cluster.listed()
+        return self.cluster.listed()
 
     # --- proposing and applying ---------------------------------------------------------------------------
 
@@ -410,35 +395,35 @@ class Reconfigure:
             raise errors.ERR_STOPPED
         if len(self._waiting) >= limits.MAX_WAITING_MEMBER_CHANGES:
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
-        request_id = self._next_id()
+        request_id = self.next_id()
         encoded = change.encoded(request_id)  # raises here, and not on every tick, if it can't be encoded
-        self._waiting[request_id] = _Waiter(change, encoded, check, self._timers.time(), done)
+        self._waiting[request_id] = _Waiter(change, encoded, check, self.timers.time(), done)
         self._try_to_propose(request_id)
         return request_id
 
     def _try_to_propose(self, request_id: int) -> None:
         waiter = self._waiting[request_id]
-        if self._raft.conf_change_under_way:
+        if self.raft.conf_change_under_way:
             return
         try:
             if waiter.check is not None:
                 waiter.check()
             waiter.encoded = self._with_current_role(waiter.change).encoded(request_id)
-            self._raft.propose_conf_change(waiter.encoded)
+            self.raft.propose_conf_change(waiter.encoded)
         except EtcdError as refused:
             self._answer(request_id, refused.with_traceback(None))
             return
         except ProposalDropped:
             return  # no leader: retried on the next tick
         waiter.proposed = True
-        self._host.schedule_round()
+        self.host.schedule_round()
 
     def _with_current_role(self, change: Change) -> Change:
         """Return an update with the role that its member has now, and other changes as they are.
 
         Members of etcd before 3.5.31 and 3.6.12 list the member with the role in the update.
         """
-        known = self._cluster.member(change.member_id)
+        known = self.cluster.member(change.member_id)
         if change.kind != CONF_CHANGE_UPDATE_NODE or change.member is None or known is None:
             return change
         return conf_changes.updating(replace(change.member, is_learner=known.is_learner))
@@ -456,8 +441,8 @@ class Reconfigure:
             return
         self._end_turn_of_promotion()
         for request_id, waiter in list(self._waiting.items()):
-            if waiter.started + self._timeout_seconds <= now:
-                self._answer(request_id, self._host.timeout_error(waiter.started))
+            if waiter.started + self.timeout_seconds <= now:
+                self._answer(request_id, self.host.timeout_error(waiter.started))
             elif not waiter.proposed:
                 self._try_to_propose(request_id)
 
@@ -481,36 +466,36 @@ class Reconfigure:
         try:
             change = conf_change_of(entry)
             steps = conf_changes.decode_steps(change)
-            self._cluster.check(steps)
+            self.cluster.check(steps)
         except EtcdError as refused:
             error = refused.with_traceback(None)
             change, steps = _without_effect(change), []
         except (CodecError, BadContextError) as bad:
-            self._log.warn("ignored a malformed membership change", error=bad)
+            self.log.warn("ignored a malformed membership change", error=bad)
             error = errors.ERR_MEMBER_BAD_URLS()
             change, steps = _without_effect(change), []
         try:
-            conf_state = self._raft.apply_conf_change(change)
+            conf_state = self.raft.apply_conf_change(change)
         except ConfChangeError as refused:
             # The change would leave no voter (in etcd, all members panic).
-            self._log.warn("Raft refused a membership change", error=refused)
+            self.log.warn("Raft refused a membership change", error=refused)
             error = errors.ERR_MEMBER_NOT_ENOUGH_STARTED()
         else:
             # This also applies to a change without effect: one of several steps makes the configuration
             # joint.
-            self._host.set_conf_state(encode_conf_state(conf_state))
+            self.host.set_conf_state(encode_conf_state(conf_state))
             for step in steps:
-                self._apply_step(step, is_last_voter=conf_state.voters == (self._cluster.local_id,))
+                self._apply_step(step, is_last_voter=conf_state.voters == (self.cluster.local_id,))
         if self._depended_on_limit(steps, error):
-            self._host.drop_log(entry.index)
+            self.host.drop_log(entry.index)
         if self.unsynced_removals:
-            self._host.make_durable(partial(self._disconnect, tuple(self.unsynced_removals)))
+            self.host.make_durable(partial(self._disconnect, tuple(self.unsynced_removals)))
         if not isinstance(change, ConfChange):
             return
-        local_id = self._cluster.local_id
+        local_id = self.cluster.local_id
         leaves_one = error is None and change.type == CONF_CHANGE_REMOVE_NODE and len(conf_state.voters) == 1
         if leaves_one and conf_state.voters == (local_id,):
-            self._host.make_durable(partial(self._answer, change.id, None))
+            self.host.make_durable(partial(self._answer, change.id, None))
         elif leaves_one and change.node_id == local_id and change.id in self._waiting:
             self._own_removal = change.id, conf_state.voters[0]
         else:
@@ -524,46 +509,44 @@ class Reconfigure:
         if error is not None:
             return isinstance(error, errors.ERR_TOO_MANY_LEARNERS)
         adds_learner = any(step.kind == CONF_CHANGE_ADD_LEARNER_NODE for step in steps)
-        return adds_learner and sum(member.is_learner for member in self._cluster.applied.values()) > 1
+        return adds_learner and sum(member.is_learner for member in self.cluster.applied.values()) > 1
 
     def _apply_step(self, step: Change, *, is_last_voter: bool) -> None:
         """Update the list of members and the connections."""
-        self._cluster.apply(step)
+        self.cluster.apply(step)
         member_id = step.member_id
-        if member_id == self._cluster.local_id:
+        if member_id == self.cluster.local_id:
             if step.kind == CONF_CHANGE_REMOVE_NODE:
                 self._leave()
         elif step.kind == CONF_CHANGE_REMOVE_NODE and is_last_voter:
             self.unsynced_removals.add(member_id)
         elif step.kind == CONF_CHANGE_REMOVE_NODE:
-            self._transport.remove_peer(member_id)
+            self.transport.remove_peer(member_id)
         elif step.member is not None and not step.is_promotion:
-            connect = (
-                self._transport.update_peer
-                if step.kind == CONF_CHANGE_UPDATE_NODE
-                else self._transport.add_peer
-            )
-            connect(member_id, step.member.peer_urls)
+            if step.kind == CONF_CHANGE_UPDATE_NODE:
+                self.transport.update_peer(member_id, step.member.peer_urls)
+            else:
+                self.transport.add_peer(member_id, step.member.peer_urls)
 
     def _disconnect(self, removed: Sequence[int]) -> None:
         """Close the connections to members whose removal is durable. They learn of it when they reconnect."""
         for member_id in removed:
             self.unsynced_removals.discard(member_id)
-            self._transport.remove_peer(member_id)
+            self.transport.remove_peer(member_id)
 
     def reconnect(self) -> None:
         """Replace all connections, because a snapshot has replaced the list of members."""
         self.start()
-        self._transport.remove_all()
-        for member in self._cluster.others():
-            self._transport.add_peer(member.id, member.peer_urls)
+        self.transport.remove_all()
+        for member in self.cluster.others():
+            self.transport.add_peer(member.id, member.peer_urls)
 
     # --- leaving ------------------------------------------------------------------------------------------
 
     def start(self) -> None:
         """Start. If the member's data show that it was removed, it shuts down after a while."""
-        if self._cluster.is_removed(self._cluster.local_id):
-            self._timers.call_later(LEAVE_SECONDS, self._host.stop_after_removal)
+        if self.cluster.is_removed(self.cluster.local_id):
+            self.timers.call_later(LEAVE_SECONDS, self.host.stop_after_removal)
 
     def _leave(self) -> None:
         """Shut down after a while, because this member was removed.
@@ -571,47 +554,47 @@ class Reconfigure:
         If it is the leader, it first needs two heartbeats to tell the others that the change is committed.
         Then it transfers leadership, so that the cluster need not wait for an election timeout.
         """
-        self._timers.call_later(LEAVE_SECONDS / 2, self._transfer_leadership)
-        self._timers.call_later(LEAVE_SECONDS, self._stop_unless_needed)
+        self.timers.call_later(LEAVE_SECONDS / 2, self._transfer_leadership)
+        self.timers.call_later(LEAVE_SECONDS, self._stop_unless_needed)
 
     def _stop_unless_needed(self) -> None:
         """Keep voting while the call that has removed this member waits, and until its response is sent."""
         if self._own_removal is None:
-            self._host.stop_after_removal()
+            self.host.stop_after_removal()
             return
         if self._own_removal[0] not in self._waiting:
             self._own_removal = None
-        self._timers.call_later(LEAVE_SECONDS / 4, self._stop_unless_needed)
+        self.timers.call_later(LEAVE_SECONDS / 4, self._stop_unless_needed)
 
     def removal_reported(self, reporter: int) -> None:
         """Handle another member's report that this one was removed."""
         if self._own_removal is None:
-            self._host.stop_after_removal()
+            self.host.stop_after_removal()
         elif reporter == self._own_removal[1]:
             self._answer(self._own_removal[0], None)
 
     def _transfer_leadership(self) -> None:
-        transferee = longest_connected(self._cluster.voters(), self._transport)
-        if self._raft.is_leader and transferee is not None and not self._stopped:
-            self._raft.transfer_leadership(transferee)
-            self._host.schedule_round()
+        transferee = longest_connected(self.cluster.voters(), self.transport)
+        if self.raft.is_leader and transferee is not None and not self._stopped:
+            self.raft.transfer_leadership(transferee)
+            self.host.schedule_round()
 
     def _answer(self, request_id: int, error: EtcdError | None) -> None:
         waiter = self._waiting.pop(request_id, None)
         if waiter is None:
             return
-        self._log.info(
+        self.log.info(
             "applied a configuration change through raft"
             if error is None
             else "refused a configuration change",
             {
-                "local-member-id": hex_id(self._cluster.local_id),
+                "local-member-id": hex_id(self.cluster.local_id),
                 "raft-conf-change": conf_changes.KIND_NAMES[waiter.change.kind],
                 "raft-conf-change-node-id": hex_id(waiter.change.member_id),
             },
             **({} if error is None else {"error": error.message}),
         )
-        call_back(self._log, waiter.done, error)
+        call_back(self.log, waiter.done, error)
 
 
 def longest_connected(members: Sequence[MemberInfo], connections: Connections) -> int | None:

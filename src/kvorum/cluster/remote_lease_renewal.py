@@ -159,7 +159,6 @@ def read_renewals(status: int, body: bytes, lease_ids: Sequence[int]) -> Results
 def read_times_to_live(
     status: int, body: bytes, lease_ids: Sequence[int]
 ) -> Results[LeaseTimeToLiveResponse]:
-    """Return the responses in a batch, or None if the batch is unusable."""
     try:
         parts = [part for _, part in fields(body) if isinstance(part, bytes)]
         responses = [LeaseTimeToLiveResponse.FromString(part) for part in parts]

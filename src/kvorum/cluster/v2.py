@@ -20,7 +20,7 @@ from typing import Final, final
 
 from kvorum.base.go_json import json_text
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.cluster.membership import Cluster
+from kvorum.cluster.membership import Cluster, Mirror
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.store import V2Store
 from kvorum.telemetry.logging import hex_id
@@ -31,14 +31,12 @@ _VERSION: Final = "/0/version"
 
 
 @final
-class V2Members:
-    """Implements ``Mirror`` of the membership for the v2 tree.
+class V2Members(Mirror):
+    """The copy of the membership in the v2 tree.
 
     A snapshot from etcd 3.6 or later contains no v2 tree. Then ``restore`` writes the members again. A tree
     from etcd may have anything below ``/0``. No method raises then, because an entry must not fail.
     """
-
-    __slots__ = ("_store", "changes")
 
     def __init__(self, store: V2Store) -> None:
         self._store: Final = store

@@ -188,6 +188,5 @@ class Interceptors:
         return Chain(self._meter, [one.for_method(path, is_stream) for one in self._ordered])
 
     def of_route(self, path: str) -> Chain | None:
-        """Return the chain of an HTTP route, or None if it would be empty."""
         chain = Chain(self._meter, [one.for_route(path) for one in self._ordered])
         return chain if chain.all else None

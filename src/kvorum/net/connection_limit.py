@@ -198,12 +198,10 @@ class ConnectionLimit:
         return [one for source in self._sources for one in source() if one.idle_bytes()]
 
     def by_host(self) -> Counter[str]:
-        """Return the number of each host's TCP connections."""
         addresses = (one.extra_info("peername") for one in self.connections())
         return Counter(address[0] for address in addresses if isinstance(address, tuple))
 
     def has_room(self, *, for_peers: bool) -> bool:
-        """Return whether one more connection may be accepted."""
         return self.used < (self.maximum if for_peers else self.for_clients)
 
     def make_room(self, *, is_urgent: bool = True) -> bool:

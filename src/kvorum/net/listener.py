@@ -417,7 +417,6 @@ class Listener:
             self._connecting.discard(connection.setting_up)
 
     def protocol_chosen(self, connection: ProtocolDetector) -> None:
-        """Remove a connection that has chosen its protocol or was lost."""
         self._silent.pop(connection, None)
 
     def count_unexpected_tls(self, peername: object) -> None:

@@ -102,7 +102,6 @@ class Meter:
         self._exact = 1
 
     def weight(self, tally: Tally, size: int) -> int:
-        """Return the weight of a connection's next request."""
         if size >= LARGE_BYTES:
             return 1
         if tally.sampled_in == self._period:

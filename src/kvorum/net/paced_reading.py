@@ -28,7 +28,6 @@ class PacedReading:
         return self._is_paused
 
     def received(self) -> None:
-        """Begin to handle the bytes of a read."""
         self._has_more = self._handle_piece()
         if self._has_more:
             self._transport.pause_reading()

@@ -63,7 +63,6 @@ class ListeningSocket:
             self._path = None
 
     def has_waiting(self) -> bool:
-        """Return whether a connection waits in the kernel's queue."""
         poll = select.poll()
         poll.register(self.socket, select.POLLIN)
         return bool(poll.poll(0))
@@ -72,11 +71,9 @@ class ListeningSocket:
         """Close the socket. The file of a Unix socket is removed, unless another process has replaced it."""
         self.socket.close()
         if self._path is not None:
-            try:
+            with suppress(FileNotFoundError):
                 if os.stat(self._path).st_ino == self._inode:
                     os.unlink(self._path)
-            except FileNotFoundError:
-                pass
             self._path = None
 
 
@@ -191,10 +188,8 @@ def _listen_unix(path: str) -> socket.socket:
     listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         listening.setblocking(False)
-        try:
+        with suppress(FileNotFoundError):
             os.unlink(path)
-        except FileNotFoundError:
-            pass
         listening.bind(path)
         listening.listen(LISTEN_BACKLOG)
     except OSError as error:

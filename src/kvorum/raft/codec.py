@@ -128,11 +128,13 @@ def encode_hard_state(state: HardState) -> bytes:
 
 def encode_conf_state(state: ConfState) -> bytes:
     """Encode a configuration, with unpacked repeated fields (proto2), and always with ``auto_leave``."""
-    parts: list[bytes] = []
-    _repeat(parts, b"\x08", state.voters)
-    _repeat(parts, b"\x10", state.learners)
-    _repeat(parts, b"\x18", state.voters_outgoing)
-    _repeat(parts, b"\x20", state.learners_next)
+    sets = {
+        b"\x08": state.voters,
+        b"\x10": state.learners,
+        b"\x18": state.voters_outgoing,
+        b"\x20": state.learners_next,
+    }
+    parts = [tag + varint(member) for tag, members in sets.items() for member in members]
     parts.append(b"\x28\x01" if state.auto_leave else b"\x28\x00")
     return b"".join(parts)
 
@@ -144,12 +146,6 @@ def decode_conf_state(data: Bytes) -> ConfState:
         CodecError: the bytes are not a configuration.
     """
     return _conf_state_of(_parse(raft_pb2.ConfState(), data, "a configuration"))
-
-
-def _repeat(parts: list[bytes], tag: bytes, values: tuple[int, ...]) -> None:
-    for value in values:
-        parts.append(tag)
-        parts.append(varint(value))
 
 
 def _conf_state_of(message: raft_pb2.ConfState) -> ConfState:
@@ -197,12 +193,9 @@ def decode_snapshot(data: Bytes) -> Snapshot:
     return _snapshot_of(_parse(raft_pb2.Snapshot(), data, "a snapshot"))
 
 
-def _snapshot_metadata_of(message: raft_pb2.SnapshotMetadata) -> SnapshotMetadata:
-    return SnapshotMetadata(_conf_state_of(message.conf_state), message.index, message.term)
-
-
 def _snapshot_of(message: raft_pb2.Snapshot) -> Snapshot:
-    return Snapshot(message.data, _snapshot_metadata_of(message.metadata))
+    found = message.metadata
+    return Snapshot(message.data, SnapshotMetadata(_conf_state_of(found.conf_state), found.index, found.term))
 
 
 def _snapshot_in(data: bytes) -> Snapshot:
@@ -220,7 +213,6 @@ def _snapshot_in(data: bytes) -> Snapshot:
 
 
 def encode_conf_change(change: ConfChange) -> bytes:
-    """Encode a ConfChange, the data of an entry of type ENTRY_CONF_CHANGE."""
     head = b"\x08%b\x10%b\x18%b" % (
         varint(change.id),
         varint(change.type),
@@ -232,7 +224,6 @@ def encode_conf_change(change: ConfChange) -> bytes:
 
 
 def encode_conf_change_v2(change: ConfChangeV2) -> bytes:
-    """Encode a ConfChangeV2, the data of an entry of type ENTRY_CONF_CHANGE_V2."""
     parts = [b"\x08", varint(change.transition)]
     for single in change.changes:
         body = b"\x08%b\x10%b" % (varint(single.type), varint(single.node_id))

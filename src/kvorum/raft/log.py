@@ -306,7 +306,6 @@ class RaftLog:
         return index <= self.stable or self._entries[index - self.offset - 1].type == ENTRY_NORMAL
 
     def take_committed(self, max_bytes: int) -> list[Entry]:
-        """Return the next committed entries, up to ``max_bytes``."""
         if not self.has_committed():
             return []
         page = self.slice_up_to_size(self.applying + 1, self.committed + 1, max_bytes)

@@ -103,7 +103,6 @@ class Progress:
         self.is_learner = is_learner
 
     def is_paused(self) -> bool:
-        """Return whether no entries may be sent now."""
         return self.paused or self.state == SNAPSHOT
 
     def become_probe(self) -> None:

@@ -148,8 +148,6 @@ class ProgressStatus:
     is_paused: bool
     recent_active: bool
     pending_snapshot: int
-    inflight_messages: int
-    inflight_bytes: int
 
 
 @final
@@ -167,9 +165,6 @@ class Status:
     lead_transferee: int
     first_index: int
     last_index: int
-    stable_index: int
-    uncommitted_size: int
-    pending_reads: int
     conf_state: ConfState
     progress: Mapping[int, ProgressStatus]
 
@@ -361,8 +356,7 @@ class RawNode:
         self._raft.step(Message(MSG_SNAP_STATUS, from_=member, reject=not ok))
 
     def unapplied_entries(self) -> list[Entry]:
-        log = self._raft.log
-        return log.slice(max(log.applied + 1, log.first_index), log.last_index + 1)
+        return self.entries_after(self._raft.log.applied)
 
     def campaign_only_if(self, condition: Callable[[], bool]) -> None:
         """Begin no election while ``condition`` returns False. The member still votes."""
@@ -570,8 +564,6 @@ class RawNode:
                     pr.is_paused(),
                     pr.recent_active,
                     pr.pending_snapshot,
-                    pr.inflights.count,
-                    pr.inflights.size_bytes,
                 )
         return Status(
             raft.id,
@@ -584,9 +576,6 @@ class RawNode:
             raft.lead_transferee,
             log.first_index,
             log.last_index,
-            log.stable,
-            raft.uncommitted_size,
-            len(raft.reads),
             raft.config.conf_state(),
             progress,
         )

@@ -66,7 +66,6 @@ class PendingReads:
         return len(self._pending) > 0
 
     def add(self, committed: int, request: Message) -> None:
-        """Add a request, with the commit index that answers it."""
         self._pending.append((committed, request))
 
     def context(self) -> bytes:

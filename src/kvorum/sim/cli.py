@@ -10,14 +10,14 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from functools import partial
 from typing import Any, Final, NoReturn
 
 from kvorum.sim import profile as profiles
 from kvorum.sim import recording
 from kvorum.sim.bugs import injected_bugs
-from kvorum.sim.bugs.bug import Bug
+from kvorum.sim.bugs.injected_bugs import Bug
 from kvorum.sim.bugs.source_imports import prefer_source
 from kvorum.sim.run import Run, Verdict
 
@@ -41,7 +41,6 @@ class SimulatorCommand:
         return profiles.adjusted(self.modes[mode][0](seed), changes)
 
     def switched_on(self, bug: str | None) -> AbstractContextManager[None]:
-        """Return a context in which the bug, if any, is applied."""
         return nullcontext() if bug is None else injected_bugs.switched_on(self.bugs[bug])
 
     def run(
@@ -141,15 +140,17 @@ def _changes(settings: Iterable[str], defaults: profiles.Profile) -> dict[str, A
 def _run_many(run: Callable[[int], Verdict], seeds: range, options: argparse.Namespace) -> int:
     started = time.perf_counter()
     verdicts: list[Verdict] = []
-    failed = 0
-    if options.processes > 1:
-        context = multiprocessing.get_context("spawn")
-        with ProcessPoolExecutor(options.processes, context, prefer_source if options.bug else None) as pool:
-            for verdict in pool.map(run, seeds):
-                failed += _one_of_many(verdict, options, verdicts)
-    else:
-        for seed in seeds:
-            failed += _one_of_many(run(seed), options, verdicts)
+    with ExitStack() as stack:
+        results: Iterable[Verdict] = map(run, seeds)
+        if options.processes > 1:
+            context = multiprocessing.get_context("spawn")
+            pool = ProcessPoolExecutor(options.processes, context, prefer_source if options.bug else None)
+            results = stack.enter_context(pool).map(run, seeds)
+        for verdict in results:
+            verdicts.append(verdict)
+            if verdict.checker:
+                _print(f"seed {verdict.seed}: {verdict.what}\n  replay: {_replay(verdict, options)}")
+    failed = sum(bool(verdict.checker) for verdict in verdicts)
     took = time.perf_counter() - started
     _report_exemptions(verdicts)
     _print(
@@ -166,14 +167,6 @@ def _report_exemptions(verdicts: Iterable[Verdict]) -> None:
     """Count the seeds that have passed without all checks, so that a growing number is noticed."""
     for name, count in sorted(Counter(name for verdict in verdicts for name in verdict.exemptions).items()):
         _print(f"seeds with the exemption {name}: {count}")
-
-
-def _one_of_many(verdict: Verdict, options: argparse.Namespace, verdicts: list[Verdict]) -> int:
-    verdicts.append(verdict)
-    if verdict.checker:
-        _print(f"seed {verdict.seed}: {verdict.what}\n  replay: {_replay(verdict, options)}")
-        return 1
-    return 0
 
 
 def _replay(verdict: Verdict, options: argparse.Namespace) -> str:

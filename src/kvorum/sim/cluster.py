@@ -190,7 +190,6 @@ class SimulatedCluster:
         process.run(lambda: process.create_task(receive()))
 
     def at_host(self, host: str) -> SimulatedMember | None:
-        """Return the member at a host name of ``_peer_url``."""
         name = host.partition(".")[0]
         return next((member for member in self.members if member.name == name), None)
 
@@ -233,7 +232,6 @@ class SimulatedCluster:
         self.raft_checker.sent(member, message)
 
     def applied(self, member: SimulatedMember, entry: Entry) -> None:
-        """Check an entry that a member is about to apply."""
         if self.raft_checker.apply(member, entry):
             self._apply_to_model(member, entry)
 

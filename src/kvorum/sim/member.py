@@ -249,7 +249,9 @@ class SimulatedMember:
             sync_in_background=self._sync_database,
             sender=ObservedSender(peers.notices, lambda message: cluster.sent(self, message)),
             connections=peers.connections,
-            is_sending_snapshot=peers.peering.source.in_flight if cluster.profile.keeps_log else _never,
+            is_sending_snapshot=peers.peering.source.in_flight
+            if cluster.profile.keeps_log
+            else lambda: False,
             ids=ids,
             failed=self.fail,
             removed=self._removed,
@@ -396,7 +398,6 @@ class SimulatedMember:
         running.process.call_later(self.work_seconds(), running.background.submit, work, done)
 
     def describe(self) -> str:
-        """Describe the member's state, for the failure message."""
         if self.running is None:
             return "removed" if self.removed else "down"
         status, unfinished = self.running.parts.raft.status(), self.running.unfinished_work()
@@ -479,7 +480,3 @@ class SimulatedMember:
         if self.process is not None:
             self.crash(power=False)
         shutil.rmtree(self.machine.directory, ignore_errors=True)
-
-
-def _never() -> bool:
-    return False

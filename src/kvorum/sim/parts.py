@@ -5,6 +5,7 @@ import errno
 import os
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final, final
 
 from kvorum.config.settings import Config
@@ -67,72 +68,61 @@ def silent_log() -> Logger:
 
 
 @final
+@dataclass(eq=False)
 class SimulatedFiles:
     """The files of the log and the snapshots on the simulated disk (``member/start/files.py``)."""
 
-    def __init__(
-        self,
-        config: Config,
-        machine: SimulatedMachine,
-        wal: Wal,
-        snapshotter: Snapshotter,
-        received: SnapshotSink,
-    ) -> None:
-        self._received: Final = received
-        self._config: Final = config
-        self._machine: Final = machine
-        self._wal: Final = wal
-        self._snapshotter: Final = snapshotter
+    config: Config
+    machine: SimulatedMachine
+    wal: Wal
+    snapshotter: Snapshotter
+    received: SnapshotSink
 
     def save(self, snapshot: Snapshot) -> None:
-        self._snapshotter.save(snapshot)
+        self.snapshotter.save(snapshot)
 
     def release_to(self, index: int) -> None:
-        self._wal.release_to(index)
+        self.wal.release_to(index)
 
     def purge(self, newest: WalSnapshot) -> None:
-        segments.purge(str(self._config.wal_path), ".wal", self._config.max_wals, self._machine.disk)
-        self._snapshotter.purge(self._config.max_snapshots, newest)
+        segments.purge(str(self.config.wal_path), ".wal", self.config.max_wals, self.machine.disk)
+        self.snapshotter.purge(self.config.max_snapshots, newest)
 
     def install(self, index: int) -> LoadedState:
-        if self._machine.fail_next_install:
+        if self.machine.fail_next_install:
             raise OSError(errno.EIO, os.strerror(errno.EIO))
-        return self._received.install(index)
+        return self.received.install(index)
 
 
 @final
+@dataclass(eq=False)
 class ObservedNode:
     """The node as the Ready loop sees it.
 
     The Raft checker sees every entry before the node, every snapshot after it.
     """
 
-    def __init__(
-        self,
-        node: StateMachine,
-        applied: Callable[[Entry], None],
-        installed: Callable[[Snapshot], None],
-        configured: Callable[[int], None],
-    ) -> None:
-        self._configured: Final = configured
-        self._node: Final = node
-        self.position = node.position
-        self._applied: Final = applied
-        self._installed: Final = installed
-        self.leader_changed: Final = node.leader_changed
-        self.save_snapshot: Final = node.save_snapshot
+    node: StateMachine
+    applied: Callable[[Entry], None]
+    installed: Callable[[Snapshot], None]
+    configured: Callable[[int], None]
+
+    def __post_init__(self) -> None:
+        self.position = self.node.position
+        self.leader_changed = self.node.leader_changed
+        self.save_snapshot = self.node.save_snapshot
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Show the entries to the checkers, then apply them: the node answers clients while it applies."""
         for entry in entries:
-            self._applied(entry)
-        self._node.apply(entries)
+            self.applied(entry)
+        self.node.apply(entries)
         if any(entry.type != ENTRY_NORMAL for entry in entries):
-            self._configured(self.position.applied_index)
+            self.configured(self.position.applied_index)
 
     def install_snapshot(self, snapshot: Snapshot) -> None:
-        self._node.install_snapshot(snapshot)
-        self._installed(snapshot)
+        self.node.install_snapshot(snapshot)
+        self.installed(snapshot)
 
 
 @final
@@ -150,22 +140,22 @@ class ObservedSender:
 
 
 @final
+@dataclass(eq=False)
 class SimulatedThread:
     """The member's background thread, which runs one job after another (``BackgroundThread``)."""
 
-    def __init__(
-        self, machine: SimulatedMachine, process: Process, failed: Callable[[BaseException], None]
-    ) -> None:
-        self._machine: Final = machine
-        self._process: Final = process
-        self._failed: Final = failed
-        self._waiting: Final[deque[tuple[Callable[[], None], Callable[[], None]]]] = deque()
+    machine: SimulatedMachine
+    process: Process
+    failed: Callable[[BaseException], None]
+
+    def __post_init__(self) -> None:
+        self._waiting: deque[tuple[Callable[[], None], Callable[[], None]]] = deque()
 
     def submit(self, work: Callable[[], None], done: Callable[[], None]) -> None:
         """Run ``work`` after the disk's delay, then call ``done`` on the loop."""
         self._waiting.append((work, done))
         if len(self._waiting) == 1:
-            self._machine.when_synced(self._process, self._run)
+            self.machine.when_synced(self.process, self._run)
 
     def _run(self) -> None:
         if not self._waiting:
@@ -174,11 +164,11 @@ class SimulatedThread:
         try:
             work()
         except (*DISK_ERRORS, MemoryError) as error:
-            self._failed(error)
+            self.failed(error)
             return
-        self._process.call_soon(done)
+        self.process.call_soon(done)
         if self._waiting:
-            self._machine.when_synced(self._process, self._run)
+            self.machine.when_synced(self.process, self._run)
 
     def shutdown(self) -> None:
         """Finish all submitted jobs, as an executor does. Their ``done`` functions are not called.

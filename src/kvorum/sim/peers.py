@@ -15,13 +15,12 @@ Both create and install snapshots with the real code (``server/snapshots/transfe
 import asyncio
 import math
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Final, Protocol, cast, final
+from typing import Final, cast, final
 
 from kvorum.base.urls import Url
 from kvorum.cluster.commit_notices import CommitNotices
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.peer.snapshots import with_snapshot
-from kvorum.cluster.reconfigure import PeerConnections
 from kvorum.config.settings import Config
 from kvorum.features.maintenance.feature import AutomaticMaintenance
 from kvorum.member.peer_callbacks import PeerCallbacks
@@ -41,28 +40,6 @@ from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger
 lazy from kvorum.sim.platform.network import Network
-
-
-class MemberPeers(Protocol):
-    """What a simulated member needs from its transport."""
-
-    peering: PeerCallbacks
-    notices: CommitNotices
-    """The transport of the Ready loop."""
-    leader_transfer: LeaderTransfer
-
-    @property
-    def connections(self) -> PeerConnections:
-        """The connections that membership changes add and remove."""
-
-    def attach(self, driver: Driver) -> None:
-        """Connect the node to its transport, before its first message."""
-
-    def start(self) -> None:
-        """Start to connect."""
-
-    async def stop(self) -> None:
-        """Close all connections."""
 
 
 async def connect_to_member(
@@ -103,17 +80,13 @@ class StreamPeers:
         )
         self.maintenance: AutomaticMaintenance
         self._v2_tree: TreeUpkeep
+        self.connections: Final = self.transport.connections
         self.client: Final = self.transport.connections.client
         self.peering = self.transport.callbacks
         self.notices = self.transport.notices
         self.http: Final = http
         """Serves the connections of the other members."""
         self.leader_transfer: LeaderTransfer
-
-    @property
-    def connections(self) -> PeerConnections:
-        """The product's transport."""
-        return self.transport.connections
 
     def attach(self, driver: Driver) -> None:
         config, peers = self._config, self.transport.connections
@@ -167,13 +140,9 @@ class MessagePeers:
             is_restoring=lambda index: raft.first_index == index + 1,
             gate=parts.peer_gate,
         )
+        self.connections: Final = self
         self.notices = self.peering.notices = CommitNotices(self, process)
         self.leader_transfer: LeaderTransfer
-
-    @property
-    def connections(self) -> PeerConnections:
-        """This object: there are no connections to make."""
-        return self
 
     def attach(self, driver: Driver) -> None:
         config = self._config
@@ -247,6 +216,9 @@ class MessagePeers:
 
     def remove_all(self) -> None:
         """Do nothing."""
+
+
+type MemberPeers = StreamPeers | MessagePeers
 
 
 def is_direct(message: Message) -> bool:

@@ -16,6 +16,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, final
 
+from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest
 from kvorum.runtime import garbage
 from kvorum.sim.checkers import linearizability
@@ -279,11 +280,7 @@ class Run:
             store.compactions.finish()
             store.check_invariants()
             kvs = store.range(b"\0", b"\0").kvs
-            found = {}
-            for kv in kvs:
-                message = type(next(iter(expected.values()))).FromString(kv) if expected else None
-                if message is not None:
-                    found[message.key] = message
+            found = {message.key: message for message in map(KeyValue.FromString, kvs)}
             if found != expected or len(kvs) != len(expected):
                 raise ViolationError(
                     "final-state", f"{member.name} holds {sorted(found)}, not {sorted(expected)}"

@@ -25,8 +25,6 @@ class ViolationError(Exception):
 class Trace:
     """The trace of one run. ``echo`` also receives each line at once."""
 
-    __slots__ = ("_clock", "_echo", "_hash", "lines", "on_fault", "tail")
-
     def __init__(self, clock: Callable[[], float], echo: Callable[[str], None] | None = None) -> None:
         self._clock: Final = clock
         self._echo: Final = echo

@@ -67,11 +67,11 @@ def test_a_smaller_initial_window_makes_windows_negative() -> None:
     """RFC 9113 6.9.2."""
     peer = Peer()
     stream = peer.open(1)
-    peer.engine.send_message(stream, bytes(50_000))
+    peer.engine.send_messages(stream, [bytes(50_000)])
     peer.received()
     peer.settings({frames.SETTINGS_INITIAL_WINDOW_SIZE: 10})
     assert stream.send_window == DEFAULT_WINDOW - 50_005 - (DEFAULT_WINDOW - 10)
-    peer.engine.send_message(stream, b"x")
+    peer.engine.send_messages(stream, [b"x"])
     assert content(peer.received(), 1) == b""
     peer.window(1, -stream.send_window)
     assert content(peer.received(), 1) == b""
@@ -240,7 +240,7 @@ def test_answers_that_wait_for_stream_windows_cause_congestion() -> None:
 def test_writers_resume_when_their_stream_has_drained() -> None:
     peer = Peer()
     stream = peer.open(1)
-    peer.engine.send_message(stream, bytes(limits.STREAM_SEND_BUFFER_BYTES + DEFAULT_WINDOW))
+    peer.engine.send_messages(stream, [bytes(limits.STREAM_SEND_BUFFER_BYTES + DEFAULT_WINDOW)])
     peer.received()
     peer.recorder.take()
     peer.window(0, 1 << 20)
@@ -266,7 +266,7 @@ def test_any_windows_deliver_every_byte_in_order(
     for stream in streams.values():
         peer.engine.send_headers(stream, TEMPLATE.headers)
         for body in bodies:
-            peer.engine.send_message(stream, body)
+            peer.engine.send_messages(stream, [body])
         peer.engine.send_trailers(stream, TEMPLATE.trailers)
     whole = b"".join(message(body) for body in bodies)
     got = {1: b"", 3: b""}

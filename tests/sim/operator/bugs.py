@@ -25,8 +25,8 @@ from kvorum.member.integrity.states import DataState, ReadFiles, become
 from kvorum.member.integrity.watch import Watch
 from kvorum.member.migrate import force_new_cluster
 from kvorum.member.peer_callbacks import PeerCallbacks
-from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import Function, do_nothing
+from kvorum.sim.bugs.injected_bugs import Bug
 from kvorum.storage import own_directory
 from tests.sim.operator.profile import OPERATOR_DEFAULTS, OperatorProfile
 from tests.sim.storms.bugs.bug_patches import always_false, always_true

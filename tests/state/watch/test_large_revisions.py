@@ -156,7 +156,7 @@ def test_a_revision_that_is_compacted_while_it_is_read_is_freed_in_steps() -> No
 
     hub = HubWithStore().hub
     watch(hub.open_stream(0.0), b"k")
-    steps = LargeRevision(2, hub.synced, parts(), hub.deliverer, 500).steps(lambda: False)
+    steps = LargeRevision(2, hub.synced, parts(), hub, 500).steps(lambda: False)
     blocks: list[int] = []
     with pytest.raises(CompactedError):
         blocks.extend(sys.getallocatedblocks() for _ in steps)

@@ -28,7 +28,7 @@ def test_progress_at_once_leaves_out_a_watch_with_the_newest_event():
 
 
 def test_a_failed_watch_is_canceled_with_its_reason():
-    got = WatchResponse.FromString(response.failed(header(3), 7, "why"))
+    got = WatchResponse.FromString(response.canceled(header(3), 7, "why"))
     assert (got.header.revision, got.watch_id, got.canceled, got.cancel_reason) == (3, 7, True, "why")
 
 

@@ -143,7 +143,7 @@ class AccessController:
             host = host_of(request.header("host") or "")
             if not (host in self._hosts or is_ip_address(host) or self._is_private(request)):
                 return error_response(421, _unknown_host(host))
-        is_marked = _has_marks(request)
+        is_marked = any(name in BROWSER_MARKS for name, _ in request.headers)
         if is_marked and self._browsers is not None:
             refusal = self._browsers.refusal(request)
             if refusal is not None:
@@ -173,10 +173,6 @@ def refuse_browsers(request: HttpRequest) -> HttpResponse | None:
     if _may_be_browser(request) and not request.path.startswith(_HARMLESS):
         return error_response(403, "This port is for other members, not for browsers. Use the client port.")
     return None
-
-
-def _has_marks(request: HttpRequest) -> bool:
-    return any(name in BROWSER_MARKS for name, _ in request.headers)
 
 
 def _may_be_browser(request: HttpRequest) -> bool:

@@ -10,11 +10,11 @@ leader. Source: etcd ``etcdhttp/health.go`` (3.6; texts of ``/health`` as in 3.5
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, Protocol, final
 
 from kvorum.base import limits
 from kvorum.errors import EtcdError
-from kvorum.net.http1.router import Handler
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import NO_SNIFF, TEXT_PLAIN, HttpRequest, HttpResponse, error_response
 from kvorum.telemetry.logging import Logger
@@ -176,13 +176,7 @@ class HealthHandlers:
 
         http.route("GET", f"/{kind}", all_checks)
         for name, check in checks.items():
-            http.route("GET", f"/{kind}/{name}", self._single(kind, name, check))
-
-    def _single(self, kind: str, name: str, check: Check) -> Handler:
-        async def one_check(request: HttpRequest) -> HttpResponse:
-            return await self._run(request, kind, {name: check})
-
-        return one_check
+            http.route("GET", f"/{kind}/{name}", partial(self._run, kind=kind, checks={name: check}))
 
     async def _run(self, request: HttpRequest, kind: str, checks: Mapping[str, Check]) -> HttpResponse:
         lines: list[str] = []

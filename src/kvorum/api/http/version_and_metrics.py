@@ -27,9 +27,7 @@ def install_version(http: HttpServer, cluster: Cluster) -> None:
 def install_metrics(http: HttpServer, render: Callable[[], bytes]) -> None:
     """Register ``/metrics`` for any method, like Prometheus' own handler. The page is compressed on request.
 
-    Args:
-        http: the server to register with.
-        render: returns the page in text exposition format 0.0.4.
+    ``render`` returns the page in text exposition format 0.0.4.
     """
     http.route("*", "/metrics", lambda request: metrics_response(request, render()))
 

@@ -7,9 +7,9 @@ authentication is off, that costs one lookup in the tree. Source: etcd 3.4.23 ``
 """
 
 import json
-from collections.abc import Awaitable, Callable, Hashable, Iterable
+from collections.abc import Awaitable, Callable, Hashable
 from functools import lru_cache
-from typing import Any, Final, Protocol, final
+from typing import Any, Final, final
 
 from kvorum.api.gate import COMMON_NAME
 from kvorum.api.http.v3_users import V3Users, basic_auth
@@ -18,6 +18,7 @@ from kvorum.api.v2_auth.users import GUEST, ROOT, ROOT_ROLE, Role, User, auth_er
 from kvorum.base import limits
 from kvorum.cluster.reconfigure import Confirm
 from kvorum.errors import EtcdError
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.server.passwords import PasswordHasher
 from kvorum.server.v2.store import V2Server
@@ -346,26 +347,24 @@ def _parse_role(text: str) -> Role:
 
 
 def _path(kind: str, name: str = "") -> str:
-    """Return the path of a user or role, or of the directory of all."""
     return f"{PREFIX}/{kind}/{name}" if name else f"{PREFIX}/{kind}"
 
 
-class HasCredentials(Protocol):
-    """The parts of a request that identify its user (``HttpRequest``)."""
+@final
+class CallCredentials:
+    """The credentials of a gRPC call in the form of an HTTP request."""
 
-    @property
-    def path(self) -> str:
-        """The path."""
-
-    @property
-    def peer(self) -> str:
-        """The client's address."""
+    def __init__(self, call: UnaryCall) -> None:
+        self._call: Final = call
+        self.method: Final = "POST"
+        self.path: Final = call.method
+        self.peer: Final = call.peer
 
     def header(self, name: str) -> str | None:
-        """Return the first value of a header."""
+        return next((value for key, value in self._call.request.fields if key == name), None)
 
     def extra_info(self, name: str) -> Any:
-        """Return a property of the transport."""
+        return self._call.connection.extra_info(name)
 
 
 @final
@@ -420,7 +419,7 @@ class V2Access:
             return self.is_open
         return lambda: not self.enabled and v3.store.refuses_admin(user) is None
 
-    async def is_root_of_v2(self, request: HasCredentials) -> bool:
+    async def is_root_of_v2(self, request: HttpRequest | CallCredentials) -> bool:
         """Return whether the users of v2 are off, or the request comes from one with the role root."""
         if not self.enabled:
             return True
@@ -462,7 +461,8 @@ class V2Access:
         def is_allowed() -> bool:
             if not self.enabled:
                 return self.is_open()
-            for name in self._roles_of(user) if user is not None else (GUEST,) * is_guest:
+            present = None if user is None else self._credentials.find_user(user.name)
+            for name in (present.roles or ()) if present is not None else (GUEST,) * is_guest:
                 role = self._role_or_none(name)
                 if role is not None and role.allows(key, write=write, recursive=recursive):
                     return True
@@ -472,25 +472,19 @@ class V2Access:
 
         return is_allowed
 
-    def _roles_of(self, user: User) -> Iterable[str]:
-        try:
-            return self._credentials.user(user.name).roles or ()
-        except MessageError, ValueError:
-            return ()
-
     def _role_or_none(self, name: str) -> Role | None:
         try:
             return self._credentials.role(name)
         except MessageError, ValueError:
             return None
 
-    async def _user(self, request: HasCredentials) -> User | None:
+    async def _user(self, request: HttpRequest | CallCredentials) -> User | None:
         user = await self._proved_user(request)
         if user is not None and isinstance(request, HttpRequest):
             request.user = user.name
         return user
 
-    async def _proved_user(self, request: HasCredentials) -> User | None:
+    async def _proved_user(self, request: HttpRequest | CallCredentials) -> User | None:
         """Return the user of the request's password or, without a password, of its certificate."""
         header = request.header("authorization")
         if not header:

@@ -95,7 +95,6 @@ class Role:
         return Role(self.name, permissions)
 
     def allows(self, key: str, *, write: bool, recursive: bool) -> bool:
-        """Return whether the role allows an access. Root allows everything."""
         return self.name == ROOT or self.permissions.allow(key, write=write, recursive=recursive)
 
     def to_json(self) -> str:

@@ -24,7 +24,6 @@ from kvorum.api.v3.service import Methods, Responder, Writes, apply_request, kno
 from kvorum.base import limits
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
-from kvorum.net.grpc.connection import UnaryHandler
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.server.auth import Auth
@@ -81,7 +80,7 @@ class AuthService:
 
     def install(self, server: Methods) -> None:
         for name, (number, kind) in _FORWARDED.items():
-            server.unary(_SERVICE + name, self._forward(number, kind))
+            server.unary(_SERVICE + name, partial(self._forward, number, kind))
         server.unary(_SERVICE + "AuthStatus", self.status)
         server.unary(_SERVICE + "RoleAdd", self.role_add)
         server.unary(_SERVICE + "RoleGrantPermission", self.grant_permission)
@@ -89,11 +88,8 @@ class AuthService:
         server.unary(_SERVICE + "UserChangePassword", self.user_change_password)
         server.unary(_SERVICE + "Authenticate", self.authenticate)
 
-    def _forward(self, number: int, kind: type[Message]) -> UnaryHandler:
-        def propose(call: UnaryCall, body: bytes) -> None:
-            self.writes.propose(call, number, parse(kind, body))
-
-        return propose
+    def _forward(self, number: int, kind: type[Message], call: UnaryCall, body: bytes) -> None:
+        self.writes.propose(call, number, parse(kind, body))
 
     def status(self, call: UnaryCall, body: bytes) -> None:
         """Return whether authentication is enabled. This needs no user, as in etcd 3.7.
@@ -138,19 +134,17 @@ class AuthService:
         request = parse(pb.AuthUserAddRequest, body)
         if request.options.no_password:
             request.password = ""  # Kamaji sends one, and etcd ignores it
-        request, password = _take_password(request)
+        password = _take_password(request)
         check_name(request.name)
+        number = request_numbers.AUTH_USER_ADD
         if request.options.no_password or not request.name:
-            self.writes.propose(call, request_numbers.AUTH_USER_ADD, request)
-            return
-        self._start(
-            call,
-            self._hash_and_propose(call, request_numbers.AUTH_USER_ADD, request, password),
-            request.ByteSize(),
-        )
+            self.writes.propose(call, number, request)
+        else:
+            self._start(call, self._hash_and_propose(call, number, request, password), request.ByteSize())
 
     def user_change_password(self, call: UnaryCall, body: bytes) -> None:
-        request, password = _take_password(parse(pb.AuthUserChangePasswordRequest, body))
+        request = parse(pb.AuthUserChangePasswordRequest, body)
+        password = _take_password(request)
         if len(request.name) > limits.MAX_AUTH_NAME_BYTES and self.gate.users.user(request.name) is None:
             raise errors.ERR_USER_NOT_FOUND
         if not password and not request.hashedPassword:
@@ -222,12 +216,8 @@ class AuthService:
         # An election must not fail a login, because etcd's client then gives up the watch that it reopens.
         await self.logins.catch_up(name)
         while True:
-            hashed = self._password_of(name, call)
             revision = self.gate.users.revision
-            if not await self.passwords.match(password, hashed, call.connection):
-                self.log.info("invalid password", user_name=name)
-                self.gate.refusals.count_login(name, call.peer, is_user=True)
-                raise errors.ERR_AUTH_FAILED
+            await self._check_password(call, name, password)
             response = await self.logins.issue_token(name)
             if revision == self.gate.users.revision:
                 return self.responder.header(self.reader.revision) + response
@@ -240,14 +230,17 @@ class AuthService:
         """
         users = self.gate.users
         revision = users.revision
-        if not await self.passwords.match(password, self._password_of(name, call), call.connection):
-            self.log.info("invalid password", user_name=name)
-            self.gate.refusals.count_login(name, call.peer, is_user=True)
-            raise errors.ERR_AUTH_FAILED
+        await self._check_password(call, name, password)
         if revision != users.revision or users.refuses_admin(Identity(name, revision)) is not None:
             raise EtcdError(errors.UNAVAILABLE, FILES_ARE_DELETED)
         response = pb.AuthenticateResponse(token=self.auth.rescue_token(name))
         return self.responder.header(self.reader.revision) + response.SerializeToString()
+
+    async def _check_password(self, call: UnaryCall, name: str, password: bytes) -> None:
+        if not await self.passwords.match(password, self._password_of(name, call), call.connection):
+            self.log.info("invalid password", user_name=name)
+            self.gate.refusals.count_login(name, call.peer, is_user=True)
+            raise errors.ERR_AUTH_FAILED
 
     def _password_of(self, name: str, call: UnaryCall) -> bytes:
         """Return the hash of a user's password.
@@ -279,10 +272,8 @@ class AuthService:
         return self.responder.header(result.revision or self.reader.revision) + result.body
 
 
-def _take_password[WithPassword: (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)](
-    request: WithPassword,
-) -> tuple[WithPassword, str]:
-    """Return a request without its password, and the password.
+def _take_password(request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest) -> str:
+    """Remove the password from a request, and return it.
 
     Raises:
         EtcdError: bcrypt would ignore the end of the password. The text is that of etcd 3.7.
@@ -291,4 +282,4 @@ def _take_password[WithPassword: (pb.AuthUserAddRequest, pb.AuthUserChangePasswo
     if len(password.encode()) > MAX_PASSWORD_BYTES:
         raise EtcdError(errors.UNKNOWN, f"bcrypt: password length exceeds {MAX_PASSWORD_BYTES} bytes")
     request.password = ""
-    return request, password
+    return password

@@ -172,8 +172,7 @@ class BlockingCalls:
     def stop(self) -> None:
         """Fail all calls and refuse new ones, so that clients retry at another member."""
         self._stopped = True
-        for end in list(self._tasks.values()):
-            end(errors.ERR_STOPPED())
+        self.end(lambda _: True, errors.ERR_STOPPED())
 
 
 def result_without_code(task: asyncio.Task[bytes]) -> bytes:

@@ -94,7 +94,11 @@ class _KeepAliveStream(StreamListener):
         most = 1 if call.unread == 1 else service.leases.renewals.budget.batch_size(call.connection)
         try:
             for body in call.take_some(most):
-                self._add_request(body)
+                request = parse_streamed(LeaseKeepAliveRequest, body)
+                request.DiscardUnknownFields()
+                id_field = request.SerializeToString()  # the response has the same field with another tag
+                self.lease_ids.append(request.ID)
+                self._id_fields.append(_ID_TAG + id_field[1:] if id_field else b"")
         except EtcdError as error:
             self._refusal = EtcdError(error.code, error.message)  # its frames refer to the requests
         # Made before the renewals: a lease that is answered as alive must have existed at the header's
@@ -102,13 +106,6 @@ class _KeepAliveStream(StreamListener):
         self._header = service.responder.header(service.responder.revision)
         if service.gate.users.enabled and self.lease_ids:
             self._check_permission()
-
-    def _add_request(self, body: bytes) -> None:
-        request = parse_streamed(LeaseKeepAliveRequest, body)
-        request.DiscardUnknownFields()
-        id_field = request.SerializeToString()  # the response has the same field with another tag
-        self.lease_ids.append(request.ID)
-        self._id_fields.append(_ID_TAG + id_field[1:] if id_field else b"")
 
     def _check_permission(self) -> None:
         self._refusal = self._service.gate.check_renewal(self.call, self.lease_ids) or self._refusal

@@ -29,7 +29,6 @@ _PUT_BYTES: Final = 400
 def unless_cancelled(
     call: UnaryCall, propose: ProposeWrite, number: int, body: bytes, done: Done, parsed: object, user: bytes
 ) -> None:
-    """Propose a write that has waited, if its client still does."""
     if call.cancelled:
         raise errors.ERR_STOPPED  # a timeout would mean that the write may yet be applied
     propose(number, body, done, parsed, user)

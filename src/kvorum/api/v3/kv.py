@@ -15,7 +15,7 @@ from kvorum.api.v3 import kv_checks, kv_requests
 from kvorum.api.v3.kept_values import ValueKeepingPuts, unless_cancelled
 from kvorum.api.v3.range_stream import RangeStreams
 from kvorum.api.v3.reservation import Reservation
-from kvorum.api.v3.service import Methods, Propose, Reply, Responder, Writes, parse
+from kvorum.api.v3.service import Methods, Reply, Responder, Writes, parse
 from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base import limits
 from kvorum.base.pieces import Piece
@@ -28,6 +28,7 @@ from kvorum.proto.parsed_request import ParsedRequest
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.runtime.memory import Pool
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
+from kvorum.server.proposals import ProposeWrite
 from kvorum.server.reads.reader import Reader
 from kvorum.server.reads.response_size import expected_bytes
 from kvorum.server.timed_out import TimedOutProposals
@@ -93,7 +94,7 @@ class KvService:
         kv_checks.check_put(request)
         if not self._writes.quota.has_room_for(request.cost_bytes):
             raise errors.ERR_NO_SPACE
-        through: Propose | None = (
+        through: ProposeWrite | None = (
             partial(self._kept_values.propose, call, 1) if request.ignore_value else None
         )
         if self._writes.quota.delay is not None:
@@ -128,7 +129,7 @@ class KvService:
             parsed, call.parsed = body, ParsedRequest(body)  # thousands may wait for one
         if self._cluster.version in LENIENT_VERSIONS:
             body = for_lenient_members(body, request)
-        through: Propose | None = (
+        through: ProposeWrite | None = (
             partial(self._kept_values.propose, call, kept_values) if kept_values else None
         )
         if request.returned >= MANY_KEYS:
@@ -140,8 +141,8 @@ class KvService:
         )
 
     def _with_space(
-        self, call: UnaryCall, request: DeleteOp | TxnOp, through: Propose | None
-    ) -> Propose | None:
+        self, call: UnaryCall, request: DeleteOp | TxnOp, through: ProposeWrite | None
+    ) -> ProposeWrite | None:
         """Return what proposes a write only when its response has room."""
         size = expected_bytes(self._reader.store, request)
         if size <= limits.KEPT_WRITE_RESPONSE_BYTES or not self._is_permitted(call, request):
@@ -149,8 +150,8 @@ class KvService:
         return Reservation(call, self._reader, size, through or self._writes.proposer.propose).propose
 
     def _within_quota(
-        self, call: UnaryCall, request: PutOp | TxnOp, through: Propose | None
-    ) -> Propose | None:
+        self, call: UnaryCall, request: PutOp | TxnOp, through: ProposeWrite | None
+    ) -> ProposeWrite | None:
         """Return what proposes a write only when it fits into the quota, and its client still waits."""
         delay, cost = self._writes.quota.delay, request.cost_bytes
         if delay is None or delay(cost, None) is None or not self._is_permitted(call, request):
@@ -215,11 +216,11 @@ class KvService:
         self._writes.propose(call, request_numbers.COMPACTION, request, done)
 
     def _compacted(self, call: UnaryCall, result: Result) -> None:
+        reply = Reply(self._responder, call)
         if result.error is not None:
-            self._responder.answer(call, result)
+            reply(result)
         else:
-            answer = partial(self._responder.answer, call, result)
-            self._background_jobs.when_compacted(partial(call.run_deferred, answer))
+            self._background_jobs.when_compacted(partial(call.run_deferred, partial(reply, result)))
 
 
 @final

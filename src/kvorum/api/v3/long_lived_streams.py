@@ -93,7 +93,6 @@ class LongLivedStreams:
         del self._open[call]
 
     def stop(self) -> None:
-        """End all streams and refuse new ones."""
         self._stopped = True
         self.before_stop()
         for call in list(self._open):

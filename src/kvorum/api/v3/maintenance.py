@@ -5,9 +5,12 @@ Source: etcd ``server/etcdserver/api/v3rpc/maintenance.go``.
 
 import asyncio
 import hashlib
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, final
+from typing import Any, Final, final
+
+from google.protobuf.message import Message
 
 from kvorum import ETCD_VERSION, errors
 from kvorum.api.gate import Gate
@@ -150,52 +153,46 @@ class MaintenanceService:
     _downloads: list[_Download] = field(default_factory=list)
 
     def install(self, server: Methods) -> None:
-        server.unary("/etcdserverpb.Maintenance/Defragment", self.defragment)
-        server.unary("/etcdserverpb.Maintenance/Hash", self.hash)
-        server.unary("/etcdserverpb.Maintenance/HashKV", self.hash_kv)
+        self._add_task(server, "Defragment", DefragmentRequest, self.defragment)
+        self._add_task(server, "Hash", HashRequest, self.hash)
+        self._add_task(server, "HashKV", HashKVRequest, self.hash_kv)
         server.unary("/etcdserverpb.Maintenance/Downgrade", self.downgrade)
         if self.snapshots is not None:
             server.stream(SNAPSHOT, partial(self.snapshot, self.snapshots), "server_stream")
         if self.leader_transfer is not None:
-            server.unary(
-                "/etcdserverpb.Maintenance/MoveLeader", partial(self.move_leader, self.leader_transfer)
-            )
+            move_leader = partial(self.move_leader, self.leader_transfer)
+            self._add_task(server, "MoveLeader", MoveLeaderRequest, move_leader)
 
-    def defragment(self, call: UnaryCall, body: bytes) -> None:
+    def _add_task[M: Message](
+        self,
+        server: Methods,
+        name: str,
+        kind: type[M],
+        answer: Callable[[UnaryCall, M], Coroutine[Any, Any, bytes]],
+    ) -> None:
+        def start(call: UnaryCall, body: bytes) -> None:
+            self.blocking_calls.start(call, answer(call, parse(kind, body)), result_of=asyncio.Task.result)
+
+        server.unary(f"/etcdserverpb.Maintenance/{name}", start)
+
+    async def defragment(self, call: UnaryCall, request: DefragmentRequest) -> bytes:
         """Free the unused pages of this member's database. The response has no header, as in etcd."""
-        parse(DefragmentRequest, body)
+        await self.background_jobs.defragmenter.run()
+        return DefragmentResponse().SerializeToString()
 
-        async def answer() -> bytes:
-            await self.background_jobs.defragmenter.run()
-            return DefragmentResponse().SerializeToString()
-
-        self.blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
-
-    def hash(self, call: UnaryCall, body: bytes) -> None:
+    async def hash(self, call: UnaryCall, request: HashRequest) -> bytes:
         """Return a checksum of the whole backend. Only members of the same implementation can be compared."""
-        parse(HashRequest, body)
+        revision = self.responder.revision
+        response = HashResponse(hash=await self.background_jobs.hashes.hash_backend(call.connection))
+        return self.responder.header(revision) + response.SerializeToString()
 
-        async def answer() -> bytes:
-            revision = self.responder.revision
-            response = HashResponse(hash=await self.background_jobs.hashes.hash_backend(call.connection))
-            return self.responder.header(revision) + response.SerializeToString()
-
-        self.blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
-
-    def hash_kv(self, call: UnaryCall, body: bytes) -> None:
+    async def hash_kv(self, call: UnaryCall, request: HashKVRequest) -> bytes:
         """Return a checksum of all keys up to a revision. It is equal on all healthy members."""
-        request = parse(HashKVRequest, body)
-
-        async def answer() -> bytes:
-            result = await self.background_jobs.hashes.hash_kv(request.revision, call.connection)
-            response = HashKVResponse(
-                hash=result.hash,
-                compact_revision=result.compact_revision,
-                hash_revision=result.hash_revision,
-            )
-            return self.responder.header(result.revision) + response.SerializeToString()
-
-        self.blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
+        result = await self.background_jobs.hashes.hash_kv(request.revision, call.connection)
+        response = HashKVResponse(
+            hash=result.hash, compact_revision=result.compact_revision, hash_revision=result.hash_revision
+        )
+        return self.responder.header(result.revision) + response.SerializeToString()
 
     async def snapshot(self, snapshots: SnapshotSource, call: StreamCall) -> None:
         """Send the database as a bbolt file, followed by its SHA-256 in the last blob, as etcd does."""
@@ -241,15 +238,12 @@ class MaintenanceService:
             slow.close(RESOURCE_EXHAUSTED, "etcdserver: the snapshot was read too slowly")
         await asyncio.sleep(_ROOM_POLL_SECONDS)
 
-    def move_leader(self, leader_transfer: LeaderTransfer, call: UnaryCall, body: bytes) -> None:
+    async def move_leader(
+        self, leader_transfer: LeaderTransfer, call: UnaryCall, request: MoveLeaderRequest
+    ) -> bytes:
         """Transfer leadership. Answers when the other member leads, without a header, as in etcd."""
-        request = parse(MoveLeaderRequest, body)
-
-        async def answer() -> bytes:
-            await leader_transfer.move_leader(request.targetID)
-            return MoveLeaderResponse().SerializeToString()
-
-        self.blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
+        await leader_transfer.move_leader(request.targetID)
+        return MoveLeaderResponse().SerializeToString()
 
     def downgrade(self, call: UnaryCall, body: bytes) -> None:
         """Validate, enable or cancel a downgrade of the cluster."""

@@ -4,12 +4,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, final
 
-from kvorum.api.v3.service import Propose
 from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base.pieces import Piece
 from kvorum.base.steps import Steps
 from kvorum.net.grpc.unary_call import UnaryCall
-from kvorum.server.proposals import Done
+from kvorum.server.proposals import Done, ProposeWrite
 from kvorum.server.reads.reader import Reader
 from kvorum.server.reads.spool import NoRoomYetError
 from kvorum.state.apply.applier import Result
@@ -19,7 +18,7 @@ from kvorum.state.apply.applier import Result
 class Reservation:
     """Space for the response to a write, from its proposal until its result."""
 
-    def __init__(self, call: UnaryCall, reader: Reader, size: int, through: Propose) -> None:
+    def __init__(self, call: UnaryCall, reader: Reader, size: int, through: ProposeWrite) -> None:
         self._call: Final = call
         self._spool: Final = reader.spool
         self._reads: Final = reader.long_reads

@@ -28,8 +28,6 @@ from kvorum.server.reads.linearizable import LinearizableReads, Read
 from kvorum.server.reads.reader import Reader
 from kvorum.state.apply.applier import Result
 
-type Propose = ProposeWrite
-
 
 class Methods(Protocol):
     """Where services register their methods: a ``GrpcServer``, or the simulator's table."""
@@ -65,9 +63,6 @@ class Responder:
     def reply_in_pieces(self, call: UnaryCall, revision: int, pieces: Sequence[Piece]) -> None:
         call.reply_in_pieces([self.header(revision), *pieces])
 
-    def answer(self, call: UnaryCall, result: Result) -> None:
-        Reply(self, call)(result)
-
 
 @final
 class Writes:
@@ -100,7 +95,7 @@ class Writes:
         body: bytes,
         done: Done,
         parsed: object,
-        through: Propose | None = None,
+        through: ProposeWrite | None = None,
     ) -> None:
         """Propose a request as ``propose`` does, in the form that enters the log.
 
@@ -118,7 +113,7 @@ class Writes:
 
     def _propose_allowed(
         self,
-        through: Propose,
+        through: ProposeWrite,
         call: UnaryCall,
         number: int,
         body: bytes,

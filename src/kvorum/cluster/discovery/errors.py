@@ -65,7 +65,7 @@ class DuplicateNameError(DiscoveryError):
 
 @final
 class InvalidUrlError(DiscoveryError):
-    def __init__(self, what: str = "URL") -> None:
+    def __init__(self, what: str) -> None:
         super().__init__(f"discovery: invalid {what}")
 
 

@@ -10,7 +10,7 @@ import string
 from collections.abc import Callable
 from contextlib import closing
 from http.client import responses
-from typing import Final, Protocol, final
+from typing import Final, final
 from urllib.parse import SplitResult, quote_from_bytes, urljoin, urlsplit
 
 from kvorum.base.golang import quote
@@ -49,15 +49,6 @@ def parse_proxy(text: str) -> SplitResult | None:
     if not known or not proxy.hostname or proxy.scheme not in _PORTS:
         raise ValueError(f"invalid proxy address {quote(shown_value('discovery-proxy', text))}")
     return proxy
-
-
-class HttpRequester(Protocol):
-    """Sends HTTP requests. `DiscoveryClient` implements it; tests use simulated ones."""
-
-    async def request(
-        self, method: str, url: str, *, form: str = "", timeout_seconds: float
-    ) -> ClientResponse:
-        """Send a request and return the complete response. Raises UnavailableError or TimeoutError."""
 
 
 @final

@@ -59,7 +59,11 @@ async def wait_for_members(config: Config, member_id: int, log: Logger) -> Confi
         cluster = await v3.join(config, member_id, log)
     else:
         return config
-    return replace(config, initial_cluster=_without_duplicates(cluster))
+    members = parse_cluster(cluster)
+    urls = [url for part in members.values() for url in part]
+    if len(set(urls)) != len(urls):
+        raise ConfigError(f"discovery cluster {format_cluster(members)} has duplicate url")
+    return replace(config, initial_cluster=cluster)
 
 
 async def fetch_members(config: Config, log: Logger) -> str:
@@ -70,11 +74,3 @@ async def fetch_members(config: Config, log: Logger) -> str:
     """
     client = v2.http_client(config.discovery_proxy, log)
     return await v2.V2Discovery(config.discovery, 0, client, log).look_up()
-
-
-def _without_duplicates(cluster: str) -> str:
-    members = parse_cluster(cluster)
-    urls = [url for part in members.values() for url in part]
-    if len(set(urls)) != len(urls):
-        raise ConfigError(f"discovery cluster {format_cluster(members)} has duplicate url")
-    return cluster

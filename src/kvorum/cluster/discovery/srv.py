@@ -11,7 +11,7 @@ given, is appended to the first part. Queries go to the name servers in ``/etc/r
 import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Protocol, final
+from typing import Final, final
 
 import dns.asyncresolver
 import dns.exception
@@ -50,16 +50,6 @@ class SrvTarget:
     port: int
     priority: int = 0
     weight: int = 0
-
-
-class NameService(Protocol):
-    """The DNS queries that discovery needs."""
-
-    async def services(self, name: str) -> Sequence[SrvTarget]:
-        """Return the SRV records of a name, best first. Raises LookupFailedError."""
-
-    async def address(self, host: str) -> str:
-        """Return a host's address, IPv4 if there is one. Raises LookupFailedError."""
 
 
 @final
@@ -101,7 +91,11 @@ class Resolver:
         if is_ip_address(bare):
             return bare
         if not self._is_special:  # the system's resolver, which later connections use as well
-            return await _system_address(bare)
+            try:
+                found = await addresses(bare, 0)
+            except OSError, ValueError:
+                raise LookupFailedError(f"lookup {bare}: no such host") from None
+            return str(min(found, key=lambda item: item[0] != socket.AF_INET)[4][0])
         try:
             answer = await self._ask(host, dns.rdatatype.A)
         except LookupFailedError:
@@ -125,15 +119,6 @@ class Resolver:
         raise LookupFailedError(f"lookup {name} on {self._server}: {why}")
 
 
-async def _system_address(host: str) -> str:
-    try:
-        found = await addresses(host, 0)
-    except OSError, ValueError:
-        raise LookupFailedError(f"lookup {host}: no such host") from None
-    found.sort(key=lambda item: item[0] != socket.AF_INET)
-    return str(found[0][4][0])
-
-
 @final
 @dataclass(frozen=True)
 class DnsCluster:
@@ -153,7 +138,7 @@ class MemberLookup:
     """
 
     def __init__(
-        self, names: NameService, domain: str, name: str, advertised: Sequence[Url], known: Sequence[Url] = ()
+        self, names: Resolver, domain: str, name: str, advertised: Sequence[Url], known: Sequence[Url] = ()
     ) -> None:
         self._known: Final = known
         self._names: Final = names
@@ -211,12 +196,12 @@ def service_name(service: str, suffix: str, scheme: str) -> str:
     return f"{secure}-{suffix}" if suffix else secure
 
 
-async def client_endpoints(names: NameService, domain: str, suffix: str) -> list[str]:
+async def client_endpoints(names: Resolver, domain: str, suffix: str) -> list[str]:
     """Return a domain's client endpoints as URLs, those with TLS first. Raises LookupFailedError."""
     return [url for url, _ in await client_targets(names, domain, suffix)]
 
 
-async def client_targets(names: NameService, domain: str, suffix: str) -> list[tuple[str, SrvTarget]]:
+async def client_targets(names: Resolver, domain: str, suffix: str) -> list[tuple[str, SrvTarget]]:
     """Return the URLs of `client_endpoints`, each with its record.
 
     Raises:

@@ -37,7 +37,7 @@ from kvorum.cluster.discovery.errors import (
     UnavailableError,
     retry_pause,
 )
-from kvorum.cluster.discovery.http import DiscoveryClient, HttpRequester, parse_proxy
+from kvorum.cluster.discovery.http import DiscoveryClient, parse_proxy
 from kvorum.net.http1.client import ClientResponse
 from kvorum.telemetry.logging import Logger, hex_id
 
@@ -61,7 +61,7 @@ class Registration:
     """A member's key below the token."""
 
     name: str
-    """The last part of the key: the member's ID."""
+    """The member's ID, which ends the key. For a v3 server, the whole key."""
     value: str
     """The peer URLs: ``name=peerURL,...``."""
     created_index: int
@@ -74,7 +74,7 @@ class TokenDirectory:
     """In order of registration, at most ``size`` members."""
     size: int
     index: int
-    """The store's index. Wait for events after it."""
+    """The store's index, or the revision of a v3 server. Wait for events after it."""
 
 
 @final
@@ -93,7 +93,7 @@ class V2Discovery:
         self,
         url: str,
         member_id: int,
-        client: HttpRequester,
+        client: DiscoveryClient,
         log: Logger,
         sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
     ) -> None:
@@ -131,7 +131,7 @@ class V2Discovery:
         try:
             return await self._wait_for_all(await self._read_directory())
         except FullClusterError as full:
-            return _cluster(full.members, len(full.members))
+            return cluster_of(full.members, len(full.members))
 
     async def _wait_for_all(self, found: TokenDirectory) -> str:
         self._log_members(found)
@@ -144,7 +144,7 @@ class V2Discovery:
             found = await self._read_directory()
             self._log_members(found)
         self._log_info("found all needed peers from discovery server", {"found-peers": len(found.members)})
-        return _cluster([member.value for member in found.members], found.size)
+        return cluster_of([member.value for member in found.members], found.size)
 
     # --- steps --------------------------------------------------------------------------------------------
 
@@ -227,11 +227,7 @@ class V2Discovery:
             ]
         except KeyError, TypeError, ValueError, AttributeError, OverflowError:
             raise BadEndpointError from None
-        members.sort(key=lambda member: member.created_index)
-        first = tuple(members[:size])
-        if len(first) == size and all(member.name != self._own_name for member in first):
-            raise FullClusterError([member.value for member in first])
-        return TokenDirectory(first, size, answer["index"])
+        return first_members(members, size, self._own_name, answer["index"])
 
     async def _request(
         self,
@@ -289,16 +285,8 @@ class V2Discovery:
         self._log.info(message, {"discovery-url": self._server, **fields})
 
     def _log_warning(self, message: str, error: Exception, **fields: object) -> None:
-        detail = f"error #0: {_reason(error)}\n"
-        self._log.warn(
-            message,
-            {
-                "discovery-url": self._server,
-                **fields,
-                "error": _unavailable(error),
-                "err-detail": detail,
-            },
-        )
+        failure = {"error": _unavailable(error), "err-detail": f"error #0: {_reason(error)}\n"}
+        self._log.warn(message, {"discovery-url": self._server, **fields, **failure})
 
     async def _back_off(self, step: str) -> None:
         pause = retry_pause(self._retries)
@@ -327,14 +315,22 @@ def _reason(error: Exception) -> str:
     return str(error) or "context deadline exceeded"
 
 
-def _cluster(values: list[str] | tuple[str, ...], size: int) -> str:
+def first_members(members: list[Registration], size: int, own_name: str, index: int) -> TokenDirectory:
+    """Return the first ``size`` members. Raises FullClusterError if they leave no place for this one."""
+    first = tuple(sorted(members, key=lambda member: member.created_index)[:size])
+    if len(first) == size and all(member.name != own_name for member in first):
+        raise FullClusterError([member.value for member in first])
+    return TokenDirectory(first, size, index)
+
+
+def cluster_of(values: list[str] | tuple[str, ...], size: int, what: str = "URL") -> str:
     """Return the cluster that the registered values describe. Raises DiscoveryError."""
     text = ",".join(values)
     try:
         members = parse_cluster(text)
     except ValueError:
-        raise InvalidUrlError from None
-    if len(members) != size:
+        raise InvalidUrlError(what) from None
+    if len(members) != size:  # etcd would start them as one member with two IDs
         raise DuplicateNameError
     return text
 

@@ -11,62 +11,24 @@ Unlike etcd, a member reads the keys again after each watch event. Source of beh
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
-from typing import Final, Protocol, final
-
-from google.protobuf.message import Message
+from typing import Final, final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.base.key_range import prefix_end
-from kvorum.base.urls import parse_cluster
 from kvorum.cluster.discovery.errors import (
     BadSizeError,
-    DuplicateNameError,
-    FullClusterError,
-    InvalidUrlError,
     SizeNotFoundError,
     UnavailableError,
     retry_pause,
 )
 from kvorum.cluster.discovery.registry_client import RegistryClient
+from kvorum.cluster.discovery.v2 import Registration, TokenDirectory, cluster_of, first_members
 from kvorum.config.settings import Config
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.redaction import shown_value
 
 PREFIX: Final = "/_etcd/registry"
-
-
-@final
-@dataclass(frozen=True)
-class RegisteredMember:
-    """A member's key in the registry."""
-
-    key: str
-    value: str
-    """``name=peerURL,...``."""
-    create_revision: int
-
-
-@final
-@dataclass(frozen=True)
-class RegistryState:
-    """The registry's content at one revision."""
-
-    members: tuple[RegisteredMember, ...]
-    """In the order of registration, at most ``size``."""
-    size: int
-    revision: int
-
-
-class Registry(Protocol):
-    """The calls to the discovery service that a member needs."""
-
-    async def call[R: Message](self, method: str, request: Message, response: type[R]) -> R:
-        """Make a unary call. Raises UnavailableError."""
-
-    async def changed(self, prefix: bytes, revision: int) -> None:
-        """Wait until a key below ``prefix`` may have changed. Raises UnavailableError."""
 
 
 async def join(config: Config, member_id: int, log: Logger) -> str:
@@ -95,7 +57,7 @@ class V3Discovery:
 
     def __init__(
         self,
-        service: Registry,
+        service: RegistryClient,
         token: str,
         member_id: int,
         log: Logger,
@@ -124,27 +86,19 @@ class V3Discovery:
         while len(found.members) < found.size:
             counts = {"clusterSize": found.size, "found-peers": len(found.members)}
             self._log.info("waiting for peers from discovery service", {**self._log_fields, **counts})
-            has_changed = await self._wait(min(found.revision + 1, MAX_INT64))
+            has_changed = await self._wait(min(found.index + 1, MAX_INT64))
             before, found = found, await self._read_registry()
             if has_changed and found.members == before.members:
                 await self._back_off("waiting for peers")
         counts = {"clusterSize": found.size, "found-peers": len(found.members)}
         self._log.info("found all needed peers from discovery service", {**self._log_fields, **counts})
-        cluster = ",".join(member.value for member in found.members)
-        try:
-            names = parse_cluster(cluster)
-        except ValueError:
-            raise InvalidUrlError("peer URL") from None
-        if len(names) != found.size:  # etcd would start them as one member with two IDs
-            raise DuplicateNameError
-        return cluster
+        return cluster_of([member.value for member in found.members], found.size, "peer URL")
 
-    async def _read_registry(self) -> RegistryState:
+    async def _read_registry(self) -> TokenDirectory:
         """Return the registry's content, with retries until there is a response. Raises DiscoveryError."""
         while True:
             try:
-                size = await self._read_size()
-                found = await self._read_members(size)
+                found = await self._read_members(await self._read_size())
             except UnavailableError:
                 await self._back_off("cluster status check")
             else:
@@ -167,7 +121,7 @@ class V3Discovery:
             raise BadSizeError
         return int(digits[:20])
 
-    async def _read_members(self, size: int) -> RegistryState:
+    async def _read_members(self, size: int) -> TokenDirectory:
         prefix = self._members.encode()
         request = pb.RangeRequest(key=prefix, range_end=prefix_end(prefix))
         try:
@@ -178,15 +132,11 @@ class V3Discovery:
             raise
         members = []
         for pair in answer.kvs:
-            member = RegisteredMember(_clean(pair.key), _clean(pair.value), pair.create_revision)
+            member = Registration(_clean(pair.key), _clean(pair.value), pair.create_revision)
             self._log_member(member)
             if "=" in member.value:
                 members.append(member)
-        members.sort(key=lambda member: member.create_revision)
-        first = tuple(members[:size])
-        if len(first) == size and all(member.key != self._self for member in first):
-            raise FullClusterError([member.value for member in first])
-        return RegistryState(first, size, answer.header.revision)
+        return first_members(members, size, self._self, answer.header.revision)
 
     async def _register(self, value: str) -> None:
         fields = {"memberKey": self._self, "memberInfo": value}
@@ -213,11 +163,11 @@ class V3Discovery:
             return False
         return True
 
-    def _log_member(self, member: RegisteredMember) -> None:
-        if member.key in self._logged:
+    def _log_member(self, member: Registration) -> None:
+        if member.name in self._logged:
             return
-        self._logged.add(member.key)
-        fields = {**self._log_fields, "memberKey": member.key, "memberInfo": member.value}
+        self._logged.add(member.name)
+        fields = {**self._log_fields, "memberKey": member.name, "memberInfo": member.value}
         if "=" in member.value:
             self._log.info("found peer from discovery service", fields)
         else:

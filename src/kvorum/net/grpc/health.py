@@ -30,8 +30,6 @@ _NO_QUESTION: Final = "cardinality violation: received no request message from n
 
 @final
 class HealthService:
-    """The status of the server, and the watches on it."""
-
     def __init__(self) -> None:
         self._status = SERVING
         self._changed: Final = asyncio.Event()

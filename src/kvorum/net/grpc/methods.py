@@ -72,7 +72,6 @@ class MethodTable:
         self._chains = {path: interceptors.of_method(path, path in self._streams) for path in self._chains}
 
     def add(self, path: str, unary: UnaryHandler | None, stream: StreamHandler | None, kind: str) -> None:
-        """Register "/service/method" with one of the two handlers."""
         service, slash, method = path.removeprefix("/").rpartition("/")
         assert path.startswith("/"), path
         assert slash, path

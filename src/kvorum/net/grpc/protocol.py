@@ -383,14 +383,12 @@ class GrpcProtocol(CallConnection):
             lane = self._lanes.priority if plan.has_priority else self._lanes.requests
             call = StreamCall(stream_id, request, send_window, self, lane)
         if timeout_seconds:
-            self._set_deadline(call, self._engine.now + timeout_seconds)
+            deadline = self._engine.now + timeout_seconds
+            call.deadline = deadline
+            if deadline < self._next_deadline:
+                self._next_deadline = deadline
+                self._arm(deadline)
         return call
-
-    def _set_deadline(self, call: GrpcCall, deadline: float) -> None:
-        call.deadline = deadline
-        if deadline < self._next_deadline:
-            self._next_deadline = deadline
-            self._arm(deadline)
 
     def lost(self, streams: list[Stream]) -> None:
         """Cancel the calls of this connection, because it is lost: up to 16,384, some in each turn."""

@@ -107,7 +107,6 @@ class ReflectionService:
         self._cache: tuple[list[str], _Files] | None = None
 
     def install(self) -> None:
-        """Register both versions of the service."""
         assert _SERVED_FILES
         for version in ("v1", "v1alpha"):
             path = f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo"

@@ -1,22 +1,15 @@
 """Backpressure for large requests: all connections together get windows for only some of them at a time."""
 
 import asyncio
-from typing import Final, Protocol, final
+from typing import TYPE_CHECKING, Final, final
 
 from kvorum.runtime.memory import Pool
 
+if TYPE_CHECKING:
+    from kvorum.net.grpc.connection import CallConnection
+
 _STALL_SECONDS: Final = 1.0
 """If no request is completed for so long, the open windows no longer count: their clients may hang."""
-
-
-class WindowOwner(Protocol):
-    """A connection."""
-
-    def give_grants(self) -> None:
-        """Open the windows that requests wait for, as far as ``take`` allows."""
-
-    def flush_soon(self) -> None:
-        """Send the frames that open them."""
 
 
 @final
@@ -26,8 +19,8 @@ class RequestWindows:
     def __init__(self, requests: Pool) -> None:
         self._requests: Final = requests
         self._open = Pool(requests.limit // 4)
-        self._waiting: Final[dict[WindowOwner, int]] = {}
-        self._served: WindowOwner | None = None
+        self._waiting: Final[dict[CallConnection, int]] = {}
+        self._served: CallConnection | None = None
         self._stall: asyncio.TimerHandle | None = None
 
     @property
@@ -40,7 +33,7 @@ class RequestWindows:
         """Whether the rest of the pool is needed for the open windows."""
         return self._requests.used > self._requests.limit * 5 // 8
 
-    def take(self, connection: WindowOwner, size: int) -> bool:
+    def take(self, connection: CallConnection, size: int) -> bool:
         """Count a window if it may open now. Otherwise ``give_grants`` is called later."""
         if self._served is connection or (not self._waiting and self._fits(size)):
             self._served = None
@@ -50,13 +43,12 @@ class RequestWindows:
         self._watch()
         return False
 
-    def give_back(self, connection: WindowOwner, size: int) -> None:
-        """Release the window of a request that is complete or abandoned."""
+    def give_back(self, connection: CallConnection, size: int) -> None:
         if size := min(size, self._open.owners.get(connection, 0)):
             self._open.add(-size, connection)
             self._serve()
 
-    def forget(self, connection: WindowOwner) -> None:
+    def forget(self, connection: CallConnection) -> None:
         self._waiting.pop(connection, None)
         self.give_back(connection, self._open.used)
 

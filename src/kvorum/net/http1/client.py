@@ -372,7 +372,6 @@ class HttpClient:
             self._drop(connection)
 
     async def wait_closed(self) -> None:
-        """Wait, after ``close``, until the transports are closed."""
         with suppress(TimeoutError):  # aborted transports close in the next turn; do not wait for others
             async with asyncio.timeout(limits.PEER_CLOSE_SECONDS):
                 while self._closing:

@@ -66,7 +66,6 @@ class CurrentRequest:
         self._task.add_done_callback(drop_cancellation)
 
     def run_stream(self, sending: Coroutine[Any, Any, None]) -> None:
-        """Run the task that sends the body of the response."""
         self._task = self._loop.create_task(sending)
         self._task.add_done_callback(drop_cancellation)
 

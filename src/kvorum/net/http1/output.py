@@ -72,13 +72,11 @@ class OutputBuffer:
                 await self._writable
 
     def pause(self, now: float) -> None:
-        """Note that the transport's buffer is full."""
         self.is_paused = True
         self.stalled_since, self._stall_bytes = now, self.buffered_bytes()
         self._count()
 
     def resume(self) -> None:
-        """Note that the transport's buffer has drained."""
         self.is_paused = False
         self.stalled_since = inf
         self._count()

@@ -351,7 +351,6 @@ class RequestParser:
         raise _RefusedError
 
     def _refuse_and_stop(self, answer: bytes) -> None:
-        """Refuse the request from inside a callback of ``httptools``."""
         self._refuse(answer)
         raise _RefusedError
 

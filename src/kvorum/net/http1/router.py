@@ -39,20 +39,15 @@ class Route:
         self.chain: Chain | None = None
 
 
-@final
-class _Path:
-    """The routes of one path by method; ``*`` stands for every other method."""
+type _Path = dict[str, Route]
+"""The routes of one path by method; ``*`` stands for every other method."""
 
-    __slots__ = ("by_method",)
 
-    def __init__(self) -> None:
-        self.by_method: dict[str, Route] = {}
-
-    def choose(self, method: str) -> Route | HttpResponse:
-        route = self.by_method.get(method) or self.by_method.get("*")
-        if route is None:
-            return error_response(405, "Method Not Allowed", (("Allow", ",".join(self.by_method)),))
-        return route
+def _choose(routes: _Path, method: str) -> Route | HttpResponse:
+    route = routes.get(method) or routes.get("*")
+    if route is None:
+        return error_response(405, "Method Not Allowed", (("Allow", ",".join(routes)),))
+    return route
 
 
 @final
@@ -71,17 +66,17 @@ class Router:
         """Set the interceptors of all routes, present and future."""
         self._interceptors = interceptors
         for path, entry in self._exact.items():
-            for route in entry.by_method.values():
+            for route in entry.values():
                 route.chain = interceptors.of_route(path)
 
     def add(self, methods: str | Iterable[str], path: str, route: Route) -> None:
         assert path.startswith("/"), path
         if self._interceptors is not None:
             route.chain = self._interceptors.of_route(path)
-        entry = self._exact.setdefault(path, _Path())
+        entry = self._exact.setdefault(path, {})
         for method in (methods,) if isinstance(methods, str) else methods:
-            assert method not in entry.by_method, f"{method} {path} is taken"
-            entry.by_method[method] = route
+            assert method not in entry, f"{method} {path} is taken"
+            entry[method] = route
         if path.endswith("/"):
             self._prefixes[path] = entry
             self._longest = max(self._longest, len(path))
@@ -98,7 +93,7 @@ class Router:
     @property
     def routes(self) -> list[tuple[str, str]]:
         """All routes as (method, path), sorted; the method ``*`` stands for every other one."""
-        return sorted((method, path) for path, entry in self._exact.items() for method in entry.by_method)
+        return sorted((method, path) for path, entry in self._exact.items() for method in entry)
 
     def resolve(self, request: HttpRequest) -> Route | HttpResponse:
         """Set the request's path and query, and return its route. Without a route, return the answer.
@@ -111,7 +106,7 @@ class Router:
         entry = self._exact.get(raw_path)
         if entry is not None and "//" not in raw_path:
             request.path = raw_path
-            return entry.choose(request.method)
+            return _choose(entry, request.method)
         return self._resolve_slowly(request, raw_path, question)
 
     def _resolve_slowly(self, request: HttpRequest, raw_path: str, question: str) -> Route | HttpResponse:
@@ -131,14 +126,14 @@ class Router:
             return redirect(request.method, clean, question + request.query_string)
         entry = self._exact.get(path)
         if entry is not None:
-            return entry.choose(request.method)
+            return _choose(entry, request.method)
         if path + "/" in self._prefixes:
             return redirect(request.method, path + "/", question + request.query_string)
         end = self._longest
         while (end := path.rfind("/", 0, end)) >= 0:
             entry = self._prefixes.get(path[: end + 1])
             if entry is not None:
-                return entry.choose(request.method)
+                return _choose(entry, request.method)
         return NOT_FOUND if self.fallback is None else self.fallback(request)
 
 

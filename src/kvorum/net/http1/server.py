@@ -122,7 +122,6 @@ class HttpServer:
         return len(self.connections)
 
     def protocol(self) -> HttpConnection:
-        """Return the protocol object of a new connection (a factory for asyncio)."""
         return HttpConnection(self, asyncio.get_running_loop())
 
     def date(self) -> bytes:

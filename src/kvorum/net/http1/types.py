@@ -96,8 +96,8 @@ def error_response(status: int, text: str, headers: Sequence[tuple[str, str]] = 
     )
 
 
-def json_response(value: object, status: int = 200) -> HttpResponse:
-    return HttpResponse(status, json.dumps(value, separators=(",", ":")).encode(), (APPLICATION_JSON,))
+def json_response(value: object) -> HttpResponse:
+    return HttpResponse(200, json.dumps(value, separators=(",", ":")).encode(), (APPLICATION_JSON,))
 
 
 @final

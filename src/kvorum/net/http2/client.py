@@ -142,7 +142,6 @@ class ClientCall:
         self.message(bytes(data))
 
     def reset_status(self, code: int) -> End:
-        """Return the status for the member's RST_STREAM."""
         text = f"{_RESET}, code {code}"
         return End(_RESET_CODES.get(code, UNAVAILABLE), text, code == frames.REFUSED_STREAM)
 
@@ -474,15 +473,12 @@ class ClientEngine:
                         self._end(call, _NO_STATUS)
             elif kind == frames.HEADERS:
                 if flags & _PLAIN:
-                    start, stop = _unwrap(data, start, stop, flags)
+                    start, stop = frames.unwrap(data, start, stop, flags)
                 if flags & _END_HEADERS:
                     self._headers(data[start:stop], flags, stream_id)
                 else:
-                    self._block, self._block_stream, self._block_flags = (
-                        bytearray(data[start:stop]),
-                        stream_id,
-                        flags,
-                    )
+                    self._block = bytearray(data[start:stop])
+                    self._block_stream, self._block_flags = stream_id, flags
             elif kind == frames.CONTINUATION:
                 self._continuation(data[start:stop], flags, stream_id)
             else:
@@ -681,17 +677,6 @@ def _end_of(fields: list[Field]) -> End | None:
         return _NO_STATUS
     code = _HTTP_CODES.get(int(http_status) if http_status.isdecimal() else 0, UNKNOWN)
     return End(code, f"the server does not speak gRPC: HTTP status {http_status}")
-
-
-def _unwrap(data: bytes, start: int, stop: int, flags: int) -> tuple[int, int]:
-    """Return where the header block of a frame with padding or priority starts and ends."""
-    if flags & frames.PADDED:
-        start, stop = frames.unpad(data, start, stop)
-    if flags & frames.PRIORITY_FLAG:
-        start += 5
-    if start > stop:
-        raise ConnectionFailed(frames.FRAME_SIZE_ERROR, "HEADERS too short for its priority")
-    return start, stop
 
 
 def _check_size(payload: bytes, size: int) -> None:

@@ -335,7 +335,6 @@ class ConnectionControl(Outbound):
                 self._enqueue(stream, stream.outgoing)
 
     def _refuse(self, stream_id: int, code: int) -> None:
-        """Reset a stream that was not accepted."""
         self._control(frames.rst_stream_frame(stream_id, code))
         self._remember_reset(stream_id)
         self._count_reset()

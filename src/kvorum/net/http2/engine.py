@@ -48,7 +48,7 @@ from kvorum.net.http2.requests import (
     check_trailers,
     split_timeout,
 )
-from kvorum.net.http2.streams import HALF_CLOSED, OPEN, ReceiveWindow, ResponseTemplate, Stream, StreamFactory
+from kvorum.net.http2.streams import HALF_CLOSED, OPEN, ReceiveWindow, ResponseTemplate, StreamFactory
 from kvorum.telemetry.closed_connections import count_closed
 
 MAX_CONTINUATION_FRAMES: Final = 32
@@ -117,12 +117,9 @@ class Engine(ConnectionControl):
         self.block_stream = 0
         self.block_flags = 0
         self.block_frames = 0
-        self._send_preface()
-
-    def _send_preface(self) -> None:
-        """Send the server's preface (RFC 9113 3.4)."""
+        # The server's preface (RFC 9113 3.4).
         settings = {
-            frames.SETTINGS_MAX_CONCURRENT_STREAMS: self.max_streams,
+            frames.SETTINGS_MAX_CONCURRENT_STREAMS: max_streams,
             frames.SETTINGS_MAX_HEADER_LIST_SIZE: limits.MAX_HEADER_LIST_BYTES,
         }
         self.out.append(frames.settings_frame(settings))
@@ -197,7 +194,8 @@ class Engine(ConnectionControl):
         if not self.preface:
             pos, has_stopped = self._frames(data, pos, until, has_time)
         if self.receive_window < CONNECTION_RECEIVE_WINDOW // 2:
-            self._reopen_window()
+            self._control(frames.window_update_frame(0, CONNECTION_RECEIVE_WINDOW - self.receive_window))
+            self.receive_window = CONNECTION_RECEIVE_WINDOW
         if has_stopped or pos == len(data):
             return pos
         self.buffer.extend(memoryview(data)[pos:])
@@ -272,11 +270,6 @@ class Engine(ConnectionControl):
                 return pos, True
         return pos, False
 
-    def _reopen_window(self) -> None:
-        increment = CONNECTION_RECEIVE_WINDOW - self.receive_window
-        self.receive_window += increment
-        self._control(frames.window_update_frame(0, increment))
-
     def _check_order(self, kind: int, flags: int, stream_id: int) -> None:
         """Check the frame type in the two places where only one type may follow (RFC 9113 3.4 and 6.10)."""
         if not self.seen_settings:
@@ -335,12 +328,8 @@ class Engine(ConnectionControl):
         """Handle any HEADERS frame (RFC 9113 6.2)."""
         if stream_id == 0:
             raise ConnectionFailed(PROTOCOL_ERROR, "HEADERS on stream 0")
-        if flags & _PADDED:
-            start, stop = frames.unpad(data, start, stop)
-        if flags & frames.PRIORITY_FLAG:
-            start += 5
-            if start > stop:
-                raise ConnectionFailed(FRAME_SIZE_ERROR, "HEADERS too short for its priority")
+        if flags & (_PADDED | frames.PRIORITY_FLAG):
+            start, stop = frames.unwrap(data, start, stop, flags)
         if flags & _END_HEADERS:
             self._header_block(data[start:stop], flags, stream_id)
             return
@@ -423,14 +412,11 @@ class Engine(ConnectionControl):
         if request.announce:
             stream.opened()
         if flags & _END_STREAM and stream.state == OPEN:
-            self._ended_without_content(stream)
-
-    def _ended_without_content(self, stream: Stream) -> None:
-        stream.state = HALF_CLOSED
-        if stream.request.content_length > 0:
-            self._stream_error(stream.id, PROTOCOL_ERROR)
-        else:
-            stream.data(b"", 0, 0, True)
+            stream.state = HALF_CLOSED
+            if stream.request.content_length > 0:
+                self._stream_error(stream_id, PROTOCOL_ERROR)
+            else:
+                stream.data(b"", 0, 0, True)
 
     def _accept_stream(self, stream_id: int) -> bool:
         """Return whether this id may open a stream (RFC 9113 5.1.1, 5.1.2, 6.8). If not, refuse it."""

@@ -154,3 +154,14 @@ def unpad(data: bytes, start: int, stop: int) -> tuple[int, int]:
     if padding > stop - start:
         raise ConnectionFailed(PROTOCOL_ERROR, "more padding than content")
     return start, stop - padding
+
+
+def unwrap(data: bytes, start: int, stop: int, flags: int) -> tuple[int, int]:
+    """Return where the header block of a frame with padding or priority starts and ends."""
+    if flags & PADDED:
+        start, stop = unpad(data, start, stop)
+    if flags & PRIORITY_FLAG:
+        start += 5
+    if start > stop:
+        raise ConnectionFailed(FRAME_SIZE_ERROR, "HEADERS too short for its priority")
+    return start, stop

@@ -19,6 +19,7 @@ import re
 from typing import Final, final
 
 from hpack.huffman_table import HUFFMAN_COMPLETE, HUFFMAN_EMIT_SYMBOL, HUFFMAN_FAIL, HUFFMAN_TABLE
+from hpack.table import HeaderTable
 
 from kvorum.base import limits
 from kvorum.net.http2.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, ConnectionFailed
@@ -67,70 +68,7 @@ class Field:
 
 
 STATIC_TABLE: Final = tuple(
-    Field(name, value)
-    for name, value in (
-        (":authority", ""),
-        (":method", "GET"),
-        (":method", "POST"),
-        (":path", "/"),
-        (":path", "/index.html"),
-        (":scheme", "http"),
-        (":scheme", "https"),
-        (":status", "200"),
-        (":status", "204"),
-        (":status", "206"),
-        (":status", "304"),
-        (":status", "400"),
-        (":status", "404"),
-        (":status", "500"),
-        ("accept-charset", ""),
-        ("accept-encoding", "gzip, deflate"),
-        ("accept-language", ""),
-        ("accept-ranges", ""),
-        ("accept", ""),
-        ("access-control-allow-origin", ""),
-        ("age", ""),
-        ("allow", ""),
-        ("authorization", ""),
-        ("cache-control", ""),
-        ("content-disposition", ""),
-        ("content-encoding", ""),
-        ("content-language", ""),
-        ("content-length", ""),
-        ("content-location", ""),
-        ("content-range", ""),
-        ("content-type", ""),
-        ("cookie", ""),
-        ("date", ""),
-        ("etag", ""),
-        ("expect", ""),
-        ("expires", ""),
-        ("from", ""),
-        ("host", ""),
-        ("if-match", ""),
-        ("if-modified-since", ""),
-        ("if-none-match", ""),
-        ("if-range", ""),
-        ("if-unmodified-since", ""),
-        ("last-modified", ""),
-        ("link", ""),
-        ("location", ""),
-        ("max-forwards", ""),
-        ("proxy-authenticate", ""),
-        ("proxy-authorization", ""),
-        ("range", ""),
-        ("referer", ""),
-        ("refresh", ""),
-        ("retry-after", ""),
-        ("server", ""),
-        ("set-cookie", ""),
-        ("strict-transport-security", ""),
-        ("transfer-encoding", ""),
-        ("user-agent", ""),
-        ("vary", ""),
-        ("via", ""),
-        ("www-authenticate", ""),
-    )
+    [Field(name.decode(), value.decode()) for name, value in HeaderTable.STATIC_TABLE]
 )
 _FIRST_DYNAMIC: Final = 1 + len(STATIC_TABLE)
 

@@ -153,7 +153,7 @@ class Outbound:
             self._finish(stream, self.template.overflow)
             return
         self.send_headers(stream, self.template.headers)
-        self.send_message(stream, message)
+        self.send_messages(stream, [message])
         self.send_trailers(stream, self.template.trailers)
 
     def respond_in_pieces(self, stream: Stream, pieces: Sequence[Piece], length: int) -> None:
@@ -194,7 +194,7 @@ class Outbound:
             self.shared_saving -= outgoing.size - own
 
     def send_pieces(self, stream: Stream, pieces: Sequence[Piece], length: int) -> None:
-        """Send one large message as ``send_message`` does, without joining or copying its pieces.
+        """Send one large message as ``send_messages`` does, without joining or copying its pieces.
 
         If some of them are deferred, it must be the stream's last message.
         """
@@ -262,27 +262,18 @@ class Outbound:
         if stream.state != CLOSED:
             self._header_frame(stream.id, block, _END_HEADERS)
 
-    def send_message(self, stream: Stream, message: bytes) -> None:
-        """Send one uncompressed message as DATA, now or when windows and budget allow it."""
-        self._send_parts(stream, [_prefix(len(message)), message], _MESSAGE_PREFIX + len(message))
-
     def send_messages(self, stream: Stream, messages: list[bytes]) -> None:
-        """Send several messages, which share DATA frames."""
+        """Send uncompressed messages, which share DATA frames, now or when windows and budget allow it."""
         parts: list[bytes] = []
         size = 0
         for message in messages:
             parts.append(_prefix(len(message)))
             parts.append(message)
             size += _MESSAGE_PREFIX + len(message)
-        if size:
-            self._send_parts(stream, parts, size)
-
-    def _send_parts(self, stream: Stream, parts: list[bytes], size: int) -> None:
-        """Send ``size`` bytes without copying them: in one frame if they fit and nothing else waits."""
-        if stream.state == CLOSED:
+        if not size or stream.state == CLOSED:
             return
         outgoing = stream.outgoing
-        if (
+        if (  # one frame, without a copy, if they fit and nothing else waits
             (outgoing is None or not outgoing.size)
             and size <= stream.send_window
             and size <= self.send_window

@@ -69,16 +69,21 @@ def drop_hard_state(original: Function) -> Function:
 
 
 def commit_any_term(_original: Function) -> Function:
-    def maybe_commit(raft: Raft) -> bool:
-        matched = sorted(pr.match for member, pr in raft.progress.items() if member in raft.config.voters)
-        index = matched[(len(matched) - 1) // 2] if matched else 0
-        if index <= raft.log.committed:
-            return False
-        raft.log.commit_to(index)
-        raft._broadcast_append()
-        return True
+    return lambda raft: _commit_by_new_voters(raft, of_any_term=True)
 
-    return maybe_commit
+
+def count_only_new_voters(_original: Function) -> Function:
+    return lambda raft: _commit_by_new_voters(raft, of_any_term=False)
+
+
+def _commit_by_new_voters(raft: Raft, *, of_any_term: bool) -> bool:
+    matched = sorted(pr.match for member, pr in raft.progress.items() if member in raft.config.voters)
+    index = matched[(len(matched) - 1) // 2] if matched else 0
+    if index <= raft.log.committed or not (of_any_term or raft.log.term(index) == raft.term):
+        return False
+    raft.log.commit_to(index)
+    raft._broadcast_append()
+    return True
 
 
 def match_by_index(_original: Function) -> Function:
@@ -180,19 +185,6 @@ def confirm_latest_read(original: Function) -> Function:
 
 def accept_any_change(_original: Function) -> Function:
     return lambda raft, kind, data, pending: ""
-
-
-def count_only_new_voters(_original: Function) -> Function:
-    def maybe_commit(raft: Raft) -> bool:
-        matched = sorted(pr.match for member, pr in raft.progress.items() if member in raft.config.voters)
-        index = matched[(len(matched) - 1) // 2] if matched else 0
-        if index <= raft.log.committed or raft.log.term(index) != raft.term:
-            return False
-        raft.log.commit_to(index)
-        raft._broadcast_append()
-        return True
-
-    return maybe_commit
 
 
 def report_persisted_early(original: Function) -> Function:

@@ -6,19 +6,46 @@ inside it, and is applied for one run. The profile of a bug selects the faults t
 run. The seeds are 1, 2, 3, and so on. ``python -m kvorum.sim --bug NAME --seed N`` runs one bug.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Final
+from dataclasses import dataclass, field
+from typing import Any, Final, final
 
 from kvorum.member.start import bootstrap
 from kvorum.raft.core import Raft
 from kvorum.raft.log import RaftLog
 from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.ready import ReadyLoop
+from kvorum.sim import profile as profiles
 from kvorum.sim.bugs import bug_patches
-from kvorum.sim.bugs.bug import Bug
+from kvorum.sim.bugs.bug_patches import Function
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.wal.wal import Wal
+
+
+@final
+@dataclass(frozen=True)
+class Bug:
+    """One deliberate bug.
+
+    Args:
+        what: a description of the bug.
+        patches: (owner, name, function that returns the wrong version).
+        caught_by: the checkers of which one must find it.
+        within: the number of seeds, counted from 1, within which a checker must find it.
+        profile: changes to ``base``.
+        base: the default profile of the kind of run that finds the bug.
+    """
+
+    what: str
+    patches: tuple[tuple[object, str, Callable[[Function], Function]], ...]
+    caught_by: tuple[str, ...]
+    within: int
+    profile: dict[str, Any] = field(default_factory=dict)
+    base: profiles.Profile = field(default_factory=profiles.Profile)
+
+    def profile_with(self, changes: dict[str, Any]) -> profiles.Profile:
+        return profiles.adjusted(self.base, {**self.profile, **changes})
 
 
 @contextmanager

@@ -192,7 +192,11 @@ def _steps(operation: Operation, key: bytes, values: Mapping[tuple[bytes, int], 
             looks, before = True, response.prev_kv.value if response.HasField("prev_kv") else None
         yield Step(name, *times, looks=looks, before=before, writes=True, after=request.value)
     elif isinstance(request, DeleteRangeRequest) and in_range(key, request.key, request.range_end):
-        yield _deletion(name, times, key, request, response)
+        if isinstance(response, DeleteRangeResponse) and request.prev_kv:
+            found = {kv.key: kv.value for kv in response.prev_kvs}
+            yield Step(name, *times, looks=True, before=found.get(key), writes=True)
+        else:
+            yield Step(name, *times, writes=True)
     elif (
         isinstance(request, RangeRequest) and operation.kind == "read" and isinstance(response, RangeResponse)
     ):
@@ -201,15 +205,6 @@ def _steps(operation: Operation, key: bytes, values: Mapping[tuple[bytes, int], 
             yield Step(name, *times, looks=True, before=found.get(key))
     elif isinstance(request, TxnRequest):
         yield from _transaction(name, times, key, request, response, values)
-
-
-def _deletion(
-    name: str, times: tuple[float, float], key: bytes, request: DeleteRangeRequest, response: object
-) -> Step:
-    if isinstance(response, DeleteRangeResponse) and request.prev_kv:
-        found = {kv.key: kv.value for kv in response.prev_kvs}
-        return Step(name, *times, looks=True, before=found.get(key), writes=True)
-    return Step(name, *times, writes=True)
 
 
 def _transaction(

@@ -64,8 +64,6 @@ def _is_idle(running: Running) -> bool:
 class SyncedLog:
     """The synced part of a member's log: what its disk certainly holds."""
 
-    __slots__ = ("base", "base_term", "reached", "term", "terms", "vote")
-
     def __init__(self) -> None:
         self.term = 0
         self.vote = NONE
@@ -107,8 +105,6 @@ class SyncedLog:
 
 @final
 class _LastCheck:
-    __slots__ = ("acknowledged", "applied", "committed", "config", "key", "steps", "terms")
-
     def __init__(self) -> None:
         self.key: tuple[int, ...] = ()
         self.committed = 0
@@ -328,7 +324,6 @@ class RaftChecker:
     # --- the disk -----------------------------------------------------------------------------------------
 
     def durable(self, member: SimulatedMember, batches: Sequence[WrittenBatch]) -> None:
-        """Record the batches of a finished sync."""
         held = self.held[member.id]
         for written in batches:
             held.add(written)
@@ -343,8 +338,7 @@ class RaftChecker:
 
     def started(self, member: SimulatedMember, is_durable: bool) -> None:
         """Check a restarted member. ``is_durable``: no power cut can undo what it has recovered."""
-        running = member.running
-        assert running is not None, "the member is down"
+        running = member.require()
         raft = raft_of(running)
         log = raft.log
         on_disk = running.parts.raft._hard_state
@@ -353,9 +347,7 @@ class RaftChecker:
         found.base, found.base_term = log.offset, log.offset_term
         found.terms = [log.term(index) for index in range(log.offset + 1, log.stable + 1)]
         found.note_reached()
-        before = self.held.get(member.id)
-        if before is None:
-            before = self.held[member.id] = SyncedLog()
+        before = self.held.setdefault(member.id, SyncedLog())
         self._recovered(member, before, found, is_durable)
         seen = self._seen[member.id] = _LastCheck()
         seen.committed = log.offset
@@ -416,8 +408,7 @@ class RaftChecker:
 
     def apply(self, member: SimulatedMember, entry: Entry) -> bool:
         """Check an entry that a member applies. Returns whether this member is the first to apply it."""
-        running = member.running
-        assert running is not None, "the member is down"
+        member.require()
         seen = self._seen[member.id]
         if entry.index != seen.applied + 1:
             raise ViolationError(

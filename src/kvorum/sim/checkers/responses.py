@@ -178,7 +178,6 @@ class Oracle:
             raise ViolationError(LINEARIZABLE, f"{operation} was refused, and applied at {operation.index}")
 
     def written(self, operation: Operation, body: bytes, error: str, now: float) -> None:
-        """Check the response or the error of a write."""
         operation.ended = now
         if not operation.index:
             if error not in REFUSALS and not (error == _KEY_NOT_FOUND and _may_lose_keys(operation.request)):
@@ -211,7 +210,6 @@ class Oracle:
         self._floor = max(self._floor, operation.index)
 
     def read(self, operation: Operation, body: bytes, error: str, now: float) -> None:
-        """Check the response to a linearizable read."""
         operation.ended = now
         if error:
             self._check_read_error(operation, error)
@@ -283,10 +281,7 @@ class Oracle:
         data = entry.data
         if entry.type != ENTRY_NORMAL:
             self._count_promotions(entry)
-        if entry.type != ENTRY_NORMAL or not data:
-            self.model.apply(entry, None)
-            return None
-        if requests.decode(data)[1] == request_numbers.V2:
+        if entry.type != ENTRY_NORMAL or not data or requests.decode(data)[1] == request_numbers.V2:
             self.model.apply(entry, None)
             return None
         request = request_of(entry)

@@ -154,10 +154,8 @@ class MembershipFaults:
         self._cluster.trace.note(f"{conf_changes.KIND_NAMES[change.kind]} {change.member_id:x}")
 
         def propose() -> None:
-            try:
-                at.node.reconfigure.propose(change, _ignore)
-            except EtcdError:
-                return
+            with suppress(EtcdError):
+                at.node.reconfigure.propose(change, lambda _: None)
 
         at.process.run(lambda: at.node.ready.run_or_stop_member(propose))
 
@@ -182,7 +180,3 @@ class MembershipFaults:
                 cluster.join(member, info)
         if self._waiting and not cluster.is_over:
             cluster.loop.call_later(POLL_SECONDS, self._start_added_members)
-
-
-def _ignore(_error: EtcdError | None) -> None:
-    """Do nothing: no caller waits for the result."""

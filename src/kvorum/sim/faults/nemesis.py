@@ -7,6 +7,7 @@ overlap, and a majority may be down for a while. After the storm everything is r
 import errno
 import random
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from kvorum.sim.faults.membership import MembershipFaults
@@ -24,12 +25,12 @@ class Nemesis:
         self._dice: Final = dice
         self._membership_faults: Final = self.membership_type(cluster, dice)
         self._faults: Final[dict[str, Callable[[], None]]] = {
-            "kill": self._kill,
-            "stop": self._stop,
-            "power_cut": self._power_cut,
+            "kill": partial(self._at_member, self._kill),
+            "stop": partial(self._at_member, self._stop),
+            "power_cut": partial(self._at_member, self._power_cut),
             "blackout": self._blackout,
-            "pause": self._pause,
-            "isolate": self._isolate,
+            "pause": partial(self._at_member, self._pause),
+            "isolate": partial(self._at_member, self._isolate),
             "split": self._split,
             "one_way": self._one_way,
             "bridge": self._bridge,
@@ -37,15 +38,15 @@ class Nemesis:
             "delay": self._delay,
             "reorder": self._reorder,
             "breaks": self._breaks,
-            "stall": self._stall,
-            "outage": self._outage,
+            "stall": partial(self._at_member, self._stall),
+            "outage": partial(self._at_member, self._outage),
             "overwrite": self._overwrite,
-            "slow_disk": self._slow_disk,
-            "sync_error": self._sync_error,
-            "disk_full": self._disk_full,
-            "commit_error": self._commit_error,
-            "cut_between_calls": self._cut_between_calls,
-            "install_error": self._install_error,
+            "slow_disk": partial(self._at_member, self._slow_disk),
+            "sync_error": partial(self._at_member, self._sync_error),
+            "disk_full": partial(self._at_member, self._disk_full),
+            "commit_error": partial(self._at_member, self._commit_error),
+            "cut_between_calls": partial(self._at_member, self._cut_between_calls),
+            "install_error": partial(self._at_member, self._install_error),
             "transfer": self._transfer,
             "add": self._membership_faults.add,
             "remove": self._membership_faults.remove,
@@ -74,7 +75,6 @@ class Nemesis:
         self._faults[name]()
 
     def end(self) -> None:
-        """End the storm and repair everything."""
         self._over = True
         self._cluster.trace.fault("the storm is over")
         self._heal()
@@ -118,6 +118,10 @@ class Nemesis:
             return leader
         return self._dice.choice(cluster.up) if cluster.up else None
 
+    def _at_member(self, fault: Callable[[SimulatedMember], None]) -> None:
+        if (member := self._random_member()) is not None:
+            fault(member)
+
     # --- members --------------------------------------------------------------------------------------------
 
     def restart_later(self, member: SimulatedMember) -> None:
@@ -131,15 +135,12 @@ class Nemesis:
         if member.process is None and member.starts and not member.removed and not self._cluster.is_over:
             member.start()
 
-    def _kill(self) -> None:
-        member = self._random_member()
-        if member is not None:
-            self._cluster.crashed(member, power=False)
+    def _kill(self, member: SimulatedMember) -> None:
+        self._cluster.crashed(member, power=False)
 
-    def _stop(self) -> None:
+    def _stop(self, member: SimulatedMember) -> None:
         """Ask a member to stop, now or when it next saves a snapshot."""
-        member = self._random_member()
-        if member is None or member.require().process.paused:
+        if member.require().process.paused:
             return
         if self._dice.random() < 0.5:
             self._cluster.trace.fault(f"{member.name} is to stop when it saves a snapshot")
@@ -147,18 +148,15 @@ class Nemesis:
         else:
             member.stop()
 
-    def _power_cut(self) -> None:
-        member = self._random_member()
-        if member is not None:
-            self._cluster.crashed(member, power=True)
+    def _power_cut(self, member: SimulatedMember) -> None:
+        self._cluster.crashed(member, power=True)
 
     def _blackout(self) -> None:
         for member in [one for one in self._cluster.members if one.process is not None]:
             self._cluster.crashed(member, power=True)
 
-    def _pause(self) -> None:
-        member = self._random_member()
-        if member is None or member.require().process.paused:
+    def _pause(self, member: SimulatedMember) -> None:
+        if member.require().process.paused:
             return
         process = member.require().process
         process.paused = True
@@ -201,23 +199,16 @@ class Nemesis:
 
         self._after(seconds or 0.1 + 2 * self._duration(), heal)
 
-    def _isolate(self) -> None:
-        member = self._random_member()
-        if member is not None:
-            others = [other.address for other in self._cluster.members if other is not member]
-            links = {(member.address, other) for other in others} | {
-                (other, member.address) for other in others
-            }
-            self._cut(links, f"{member.name} is cut off")
+    def _isolate(self, member: SimulatedMember) -> None:
+        others = [other for other in self._cluster.members if other is not member]
+        self._cut(_links_between([member], others), f"{member.name} is cut off")
 
     def _split(self) -> None:
         members = list(self._cluster.members)
         self._dice.shuffle(members)
         at = self._dice.randrange(len(members) + 1)
         here, there = members[:at], members[at:]
-        links = {(a.address, b.address) for a in here for b in there} | {
-            (b.address, a.address) for a in here for b in there
-        }
+        links = _links_between(here, there)
         self._cut(links, f"split: {names_of(here)} | {names_of(there)}")
 
     def _one_way(self) -> None:
@@ -231,9 +222,7 @@ class Nemesis:
         self._dice.shuffle(members)
         rest = members[1:]
         here, there = rest[::2], rest[1::2]
-        links = {(a.address, b.address) for a in here for b in there} | {
-            (b.address, a.address) for a in here for b in there
-        }
+        links = _links_between(here, there)
         self._cut(links, f"{members[0].name} is the bridge of {names_of(here)} and {names_of(there)}")
 
     def _loss(self) -> None:
@@ -284,21 +273,18 @@ class Nemesis:
 
     # --- disks --------------------------------------------------------------------------------------------
 
-    def _stall(self) -> None:
-        member = self._random_member()
-        if member is not None:
-            seconds = 2 * self._duration()
-            member.machine.stalled_until = self._cluster.loop.now + seconds
-            self._cluster.trace.fault(f"{member.name}'s disk stalls for {seconds:.3f}")
+    def _stall(self, member: SimulatedMember) -> None:
+        seconds = 2 * self._duration()
+        member.machine.stalled_until = self._cluster.loop.now + seconds
+        self._cluster.trace.fault(f"{member.name}'s disk stalls for {seconds:.3f}")
 
-    def _outage(self) -> None:
+    def _outage(self, member: SimulatedMember) -> None:
         """Stall a member's disk, and cut its network once a sync may wait. Both return almost together."""
-        cluster, member = self._cluster, self._random_member()
-        if member is not None:
-            begin, seconds = self._dice.uniform(0.0, 0.5), 2 * self._duration()
-            member.machine.stalled_until = cluster.loop.now + begin + seconds + self._dice.uniform(0.0, 0.1)
-            links = {(other.address, member.address) for other in cluster.members if other is not member}
-            self._after(begin, lambda: self._cut(links, f"{member.name} has no disk and no network", seconds))
+        cluster = self._cluster
+        begin, seconds = self._dice.uniform(0.0, 0.5), 2 * self._duration()
+        member.machine.stalled_until = cluster.loop.now + begin + seconds + self._dice.uniform(0.0, 0.1)
+        links = {(other.address, member.address) for other in cluster.members if other is not member}
+        self._after(begin, lambda: self._cut(links, f"{member.name} has no disk and no network", seconds))
 
     def _overwrite(self) -> None:
         """Stall the leader's disk and cut it off, so that a new leader replaces entries during their sync.
@@ -311,8 +297,7 @@ class Nemesis:
         apart = 2.5 * cluster.profile.election_ms / 1000
         stalled = apart + self._dice.uniform(0.1, 1.0)
         member.machine.stalled_until = cluster.loop.now + stalled
-        links = {(member.address, other.address) for other in cluster.members if other is not member}
-        links |= {(sender, receiver) for receiver, sender in links}
+        links = _links_between([member], [other for other in cluster.members if other is not member])
         self._cut(links, f"{member.name} is cut off while its disk stalls", apart)
 
         def cut_power() -> None:
@@ -322,54 +307,48 @@ class Nemesis:
         if self._dice.random() < 0.5:
             self._after(stalled + self._dice.uniform(0.0, 4 * member.machine.sync_seconds), cut_power)
 
-    def _slow_disk(self) -> None:
-        member = self._random_member()
-        if member is not None:
-            machine = member.machine
-            machine.sync_seconds = self._dice.choice((0.03, 0.2))
-            self._cluster.trace.fault(f"{member.name}'s disk takes {machine.sync_seconds}")
+    def _slow_disk(self, member: SimulatedMember) -> None:
+        machine = member.machine
+        machine.sync_seconds = self._dice.choice((0.03, 0.2))
+        self._cluster.trace.fault(f"{member.name}'s disk takes {machine.sync_seconds}")
 
-            def heal() -> None:
-                machine.sync_seconds = self._cluster.profile.sync_seconds
+        def heal() -> None:
+            machine.sync_seconds = self._cluster.profile.sync_seconds
 
-            self._after(2 * self._duration(), heal)
+        self._after(2 * self._duration(), heal)
 
-    def _sync_error(self) -> None:
-        member = self._random_member()
-        if member is not None:
-            member.machine.fail_next_sync = True
-            self._cluster.trace.fault(f"{member.name}'s next sync fails")
+    def _sync_error(self, member: SimulatedMember) -> None:
+        member.machine.fail_next_sync = True
+        self._cluster.trace.fault(f"{member.name}'s next sync fails")
 
-    def _install_error(self) -> None:
+    def _install_error(self, member: SimulatedMember) -> None:
         """Cut the power before the next received snapshot has replaced the database."""
-        member = self._random_member()
-        if member is not None:
-            member.machine.fail_next_install = True
-            self._cluster.trace.fault(f"{member.name} loses its power when it installs a snapshot")
+        member.machine.fail_next_install = True
+        self._cluster.trace.fault(f"{member.name} loses its power when it installs a snapshot")
 
-    def _commit_error(self) -> None:
-        member = self._random_member()
-        if member is not None:
-            member.machine.fail_next_commit = True
-            self._cluster.trace.fault(f"{member.name}'s next commit fails")
+    def _commit_error(self, member: SimulatedMember) -> None:
+        member.machine.fail_next_commit = True
+        self._cluster.trace.fault(f"{member.name}'s next commit fails")
 
-    def _disk_full(self) -> None:
-        member = self._random_member()
-        if member is not None:
-            member.machine.fill()
-            self._cluster.trace.fault(f"{member.name}'s disk is full")
+    def _disk_full(self, member: SimulatedMember) -> None:
+        member.machine.fill()
+        self._cluster.trace.fault(f"{member.name}'s disk is full")
 
-    def _cut_between_calls(self) -> None:
+    def _cut_between_calls(self, member: SimulatedMember) -> None:
         """Cut the power during one of the member's next operations on its log or its database."""
-        member = self._random_member()
-        if member is not None and self._dice.random() < 0.4:
+        if self._dice.random() < 0.4:
             syncs = member.machine.database.fail_at = self._dice.randrange(4)
             self._cluster.trace.fault(f"{member.name} loses its power in {syncs} syncs of its database")
-        elif member is not None:
+        else:
             disk = member.machine.disk
             disk.fail_at = self._dice.randrange(12)
             disk.fail_errno = errno.EIO
             self._cluster.trace.fault(f"{member.name} loses its power in {disk.fail_at} calls")
+
+
+def _links_between(here: Sequence[SimulatedMember], there: Sequence[SimulatedMember]) -> set[tuple[int, int]]:
+    links = {(a.address, b.address) for a in here for b in there}
+    return links | {(receiver, sender) for sender, receiver in links}
 
 
 def names_of(members: Sequence[SimulatedMember]) -> str:

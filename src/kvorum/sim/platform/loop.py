@@ -27,7 +27,6 @@ class _InstantSelector:
         self._turns = 0
 
     def select(self, timeout: float | None) -> list[Any]:
-        """Advance the clock by ``timeout`` seconds."""
         if timeout is None:
             raise DeadlockError
         if timeout > 0:
@@ -59,7 +58,6 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         """Functions to call when the loop is closed, by the object that registered them."""
 
     def close(self) -> None:
-        """Call the functions in ``at_close``, then close the loop."""
         for end in list(self.at_close.values()):
             end()
         super().close()

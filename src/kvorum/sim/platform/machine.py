@@ -14,7 +14,8 @@ import errno
 import os
 import random
 from collections.abc import Callable, Sequence
-from typing import Any, Final, final
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple, final
 
 from kvorum.raft.types import Entry, HardState
 from kvorum.sim.platform.loop import SimulatedLoop
@@ -67,31 +68,14 @@ class DatabaseDisk:
             contents = bytearray(file.read())
             for at in range(0, len(contents), _SECTOR_BYTES):
                 if dice.random() < lost_share:
-                    contents[at : at + _SECTOR_BYTES] = synced[at : at + _SECTOR_BYTES] or bytes(
-                        _SECTOR_BYTES
-                    )
+                    sector = slice(at, at + _SECTOR_BYTES)
+                    contents[sector] = synced[sector] or bytes(_SECTOR_BYTES)
             file.seek(0)
             file.write(contents)
 
 
 class SimulatedMachine:
     """A member's disk, wall clock and power, and the faults they have at the moment."""
-
-    __slots__ = (
-        "database",
-        "dice",
-        "directory",
-        "disk",
-        "fail_next_commit",
-        "fail_next_install",
-        "fail_next_sync",
-        "has_power",
-        "loop",
-        "stalled_until",
-        "stop_at_save",
-        "sync_seconds",
-        "wall_error_seconds",
-    )
 
     def __init__(self, loop: SimulatedLoop, directory: str, dice: random.Random) -> None:
         self.loop: Final = loop
@@ -182,23 +166,21 @@ class SimulatedMachine:
         self.disk.capacity_bytes = 0
 
 
-@final
-class WrittenBatch:
+class WrittenBatch(NamedTuple):
     """What one batch writes to the log."""
 
-    __slots__ = ("entries", "hard_state", "marker")
-
-    def __init__(
-        self, hard_state: HardState | None, entries: Sequence[Entry], marker: WalSnapshot | None
-    ) -> None:
-        self.hard_state: Final = hard_state
-        self.entries: Final = entries
-        self.marker: Final = marker
+    hard_state: HardState | None
+    entries: Sequence[Entry]
+    marker: WalSnapshot | None
 
 
 @final
 class RecordingWal:
-    """A ``Wal`` that records what it was given, to tell the Raft checker what a sync makes durable."""
+    """A ``Wal`` that records what it was given, to tell the Raft checker what a sync makes durable.
+
+    The marker of the member's own snapshot replaces no entries, and a commit index makes nothing durable, so
+    neither is recorded.
+    """
 
     def __init__(self, wal: Wal) -> None:
         self._wal: Final = wal
@@ -207,49 +189,27 @@ class RecordingWal:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._wal, name)
 
-    @property
-    def failure(self) -> BaseException | None:
-        """The error after which the log accepts nothing more."""
-        return self._wal.failure
-
     def prepare(
         self, hard_state: HardState | None, entries: Sequence[Entry], received: WalSnapshot | None = None
     ) -> Batch:
         self.prepared.append(WrittenBatch(hard_state, tuple(entries), received))
         return self._wal.prepare(hard_state, entries, received)
 
-    def prepare_snapshot(self, marker: WalSnapshot) -> Batch:
-        """Prepare the marker of the member's own snapshot. It replaces no entries, so it is not recorded."""
-        return self._wal.prepare_snapshot(marker)
-
-    @property
-    def state(self) -> HardState:
-        """The last hard state that the log was given."""
-        return self._wal.state
-
-    def write_commit(self, hard_state: HardState) -> bool:
-        """Write a commit index. It is not recorded, because that makes nothing durable."""
-        return self._wal.write_commit(hard_state)
-
 
 @final
+@dataclass(eq=False)
 class SimulatedWriter:
     """Writes a batch at once and syncs it after the disk's delay (``storage/wal/writer.py``).
 
     ``durable`` receives what a finished sync made durable, before the member does.
     """
 
-    def __init__(
-        self,
-        log: RecordingWal,
-        machine: SimulatedMachine,
-        process: Process,
-        durable: Callable[[Sequence[WrittenBatch]], None],
-    ) -> None:
-        self._log: Final = log
-        self._machine: Final = machine
-        self._process: Final = process
-        self._durable: Final = durable
+    log: RecordingWal
+    machine: SimulatedMachine
+    process: Process
+    durable: Callable[[Sequence[WrittenBatch]], None]
+
+    def __post_init__(self) -> None:
         self._done: Done | None = None
         self._submitted_at = 0.0
 
@@ -259,26 +219,26 @@ class SimulatedWriter:
 
     def stalled_seconds(self) -> float:
         """Return how long the current batch has been in progress, or 0.0 without one."""
-        return self._process.time() - self._submitted_at if self._done is not None else 0.0
+        return self.process.time() - self._submitted_at if self._done is not None else 0.0
 
     def submit(self, batch: Batch, done: Done) -> None:
         """Make ``batch`` durable, then call ``done``."""
         assert self._done is None, "a batch is in progress"
         self._done = done
-        self._submitted_at = self._process.time()
-        written, self._log.prepared = self._log.prepared, []
+        self._submitted_at = self.process.time()
+        written, self.log.prepared = self.log.prepared, []
         handle = -1
         if not batch.next_head:
             try:
-                handle = self._log.write_unsynced(batch)
+                handle = self.log.write_unsynced(batch)
             except Exception as error:
                 refused = error
-                self._process.call_soon(lambda: self._finish(refused, 0.0))
+                self.process.call_soon(lambda: self._finish(refused, 0.0))
                 return
-        self._machine.when_synced(self._process, lambda: self._synced(batch, handle, written))
+        self.machine.when_synced(self.process, lambda: self._synced(batch, handle, written))
 
     def _synced(self, batch: Batch, handle: int, written: list[WrittenBatch]) -> None:
-        machine = self._machine
+        machine = self.machine
         failure: Exception | None = None
         try:
             if machine.fail_next_sync:
@@ -286,12 +246,12 @@ class SimulatedWriter:
             if handle >= 0:
                 machine.disk.fdatasync(handle)
             else:
-                self._log.flush(batch)
+                self.log.flush(batch)
         except Exception as error:
             failure = error
-            self._log.fail(error)
+            self.log.fail(error)
         else:
-            self._durable(written)
+            self.durable(written)
         self._finish(failure, self.stalled_seconds())
 
     def _finish(self, error: BaseException | None, took: float) -> None:

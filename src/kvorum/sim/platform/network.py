@@ -10,6 +10,7 @@ import math
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final, final
 
 from kvorum.raft.codec import decode_message, encode_message
@@ -30,22 +31,17 @@ The last argument is called with whether the member accepted them.
 
 
 @final
+@dataclass(eq=False)
 class Network:
     """The links between members, by ``(sender, receiver)``."""
 
-    def __init__(
-        self,
-        loop: SimulatedLoop,
-        dice: random.Random,
-        deliver: Callable[[Message], None],
-        lost: Callable[[Message], None],
-        deliver_snapshot: ReceiveSnapshot,
-    ) -> None:
-        self.loop: Final = loop
-        self._dice: Final = dice
-        self._deliver: Final = deliver
-        self._lost: Final = lost
-        self._deliver_snapshot: Final = deliver_snapshot
+    loop: SimulatedLoop
+    dice: random.Random
+    deliver: Callable[[Message], None]
+    lost: Callable[[Message], None]
+    deliver_snapshot: ReceiveSnapshot
+
+    def __post_init__(self) -> None:
         self.cuts: set[tuple[int, int]] = set()
         self.loss = 0.0
         self.duplication = 0.0
@@ -54,10 +50,10 @@ class Network:
         self.in_order = True
         self.bytes_per_second = 0
         """The bandwidth of each link in each direction; 0 means no limit."""
-        self.sent_bytes: Final[Counter[tuple[int, int]]] = Counter()
+        self.sent_bytes: Counter[tuple[int, int]] = Counter()
         """How much each link has carried."""
-        self._busy_until: Final[dict[tuple[int, int], float]] = {}
-        self._last_arrival: Final[dict[tuple[int, int], float]] = {}
+        self._busy_until: dict[tuple[int, int], float] = {}
+        self._last_arrival: dict[tuple[int, int], float] = {}
 
     def is_cut(self, sender: int, receiver: int) -> bool:
         return (sender, receiver) in self.cuts
@@ -65,14 +61,14 @@ class Network:
     def send(self, message: Message) -> None:
         link = message.from_, message.to
         if self._is_lost(link):
-            self._lost(message)
+            self.lost(message)
             return
         self._start(link, message)
-        if self.duplication and message.type != MSG_PROP and self._dice.random() < self.duplication:
+        if self.duplication and message.type != MSG_PROP and self.dice.random() < self.duplication:
             self._start(link, message)
 
     def delay(self) -> float:
-        return self.delay_seconds * (0.2 + self._dice.expovariate(1.0))
+        return self.delay_seconds * (0.2 + self.dice.expovariate(1.0))
 
     def carry(self, link: tuple[int, int], size_bytes: int) -> None:
         """Count bytes that a link carries. They occupy it after all earlier ones."""
@@ -86,7 +82,7 @@ class Network:
         return max(0.0, self._busy_until.get(link, 0.0) - self.loop.now)
 
     def _is_lost(self, link: tuple[int, int]) -> bool:
-        return link in self.cuts or (self.loss > 0 and self._dice.random() < self.loss)
+        return link in self.cuts or (self.loss > 0 and self.dice.random() < self.loss)
 
     def _start(self, link: tuple[int, int], message: Message) -> None:
         data = encode_message(message)
@@ -100,7 +96,7 @@ class Network:
 
     def _arrive(self, link: tuple[int, int], data: bytes) -> None:
         if link not in self.cuts:
-            self._deliver(decode_message(data))
+            self.deliver(decode_message(data))
 
     async def send_snapshot(
         self, process: Process, message: Message, whole: bytes, pieces: Sequence[bytes]
@@ -124,14 +120,14 @@ class Network:
             if link in self.cuts:
                 answered(False)
             else:
-                self._deliver_snapshot(message.to, whole, pieces, answered)
+                self.deliver_snapshot(message.to, whole, pieces, answered)
 
         if self._is_lost(link):
             return False
         self.carry(link, len(whole) + sum(map(len, pieces)))
         sending = self.busy_seconds(link)
-        self.loop.call_later(sending + self.snapshot_seconds * self._dice.expovariate(1.0), arrive)
-        if self._dice.random() < REPEATED_SNAPSHOTS:
-            self.loop.call_later(sending + 10 * self.snapshot_seconds * self._dice.expovariate(1.0), arrive)
+        self.loop.call_later(sending + self.snapshot_seconds * self.dice.expovariate(1.0), arrive)
+        if self.dice.random() < REPEATED_SNAPSHOTS:
+            self.loop.call_later(sending + 10 * self.snapshot_seconds * self.dice.expovariate(1.0), arrive)
         process.call_later(sending + RESPONSE_SECONDS, settle, False)
         return await answer

@@ -14,10 +14,13 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any, Final, Protocol, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.runtime.helpers.child import STANDARD_INPUT
 from kvorum.sim.platform.loop import SimulatedLoop
+
+if TYPE_CHECKING:
+    from kvorum.sim.member import SimulatedMember
 
 _SHORTEST_DELAY_SECONDS: Final = 1e-6
 """A real clock advances during any delay. Code that waits for the rest of a rounded time depends on that."""
@@ -25,28 +28,13 @@ UNWINDING_STEPS: Final = 100_000
 """More steps than the tasks of a killed process need to end."""
 
 
-class Environment(Protocol):
-    """The world outside a process: other members, threads and programs."""
-
-    async def dial(
-        self, process: Process, factory: Callable[[], asyncio.Protocol], host: str
-    ) -> tuple[asyncio.Transport, asyncio.Protocol]:
-        """Open a connection to a host. Raises OSError."""
-
-    def work_seconds(self) -> float:
-        """Return how long a thread or another process needs for the next job."""
-
-    def run_program(self, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
-        """Run a program to its end. Returns its exit code, its output and its errors."""
-
-
 class Process(asyncio.BaseEventLoop):
     """One run of a member's program. ``after`` is called after each callback: that is one step."""
 
     def __init__(
-        self, loop: SimulatedLoop, rate: float, after: Callable[[], None], environment: Environment
+        self, loop: SimulatedLoop, rate: float, after: Callable[[], None], environment: SimulatedMember
     ) -> None:
-        """``rate`` is the speed of the process's clock; 1.0 is correct."""
+        """``rate`` is the speed of the process's clock; 1.0 is correct. ``environment`` is its world."""
         super().__init__()
         self._loop: Final = loop
         self._rate: Final = rate
@@ -76,7 +64,6 @@ class Process(asyncio.BaseEventLoop):
         *args: *Ts,
         context: contextvars.Context | None = None,
     ) -> asyncio.TimerHandle:
-        """Call ``callback`` after ``delay`` seconds of this process's clock."""
         handle = asyncio.TimerHandle(self.time() + delay, callback, args, self, context)
         if self.alive:
             seconds = max(delay, _SHORTEST_DELAY_SECONDS) if delay > 0 else delay

@@ -95,10 +95,8 @@ class Wires:
         return end, protocol
 
     def _is_cut(self, sender: SimulatedMember, receiver: SimulatedMember) -> bool:
-        network = self.network
-        return network.is_cut(sender.address, receiver.address) or network.is_cut(
-            receiver.address, sender.address
-        )
+        one, other = sender.address, receiver.address
+        return self.network.is_cut(one, other) or self.network.is_cut(other, one)
 
     def process_ended(self, member: SimulatedMember, *, power: bool) -> None:
         """End the connections of a dead process.

@@ -9,6 +9,7 @@ are named in the code), ``apply.go``.
 import re
 from base64 import b64decode
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final, final
 
 from google.protobuf.message import Message
@@ -45,9 +46,8 @@ from kvorum.proto.rpc_pb2 import (
 from kvorum.state import request_numbers as numbers
 from kvorum.state.apply import decode
 from kvorum.state.apply.access import LeaseKeys, refusal, refuses_lease
-from kvorum.state.apply.operations import TxnOp
+from kvorum.state.apply.operations import KvOp, TxnOp
 from kvorum.state.auth import identity
-from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, ROOT, AuthStore
 from kvorum.state.auth.tokens import TokenProvider
 from kvorum.telemetry.logging import Logger
@@ -82,6 +82,7 @@ _NEED_ADMIN: Final = frozenset(
 
 
 @final
+@dataclass(eq=False)
 class AuthApplier:
     """Applies the requests of the Auth service, and checks the permissions for all other requests.
 
@@ -92,34 +93,17 @@ class AuthApplier:
             passwords.
     """
 
-    def __init__(
-        self,
-        store: AuthStore,
-        tokens: TokenProvider,
-        leases: LeaseKeys,
-        *,
-        revision: Callable[[], int],
-        index: Callable[[], int],
-        hash_password: Callable[[bytes], Steps[bytes]],
-        log: Logger,
-    ) -> None:
-        self.store: Final = store
-        self._tokens: Final = tokens
-        self._leases: Final = leases
-        self._revision: Final = revision
-        self._index: Final = index
-        self._hash_password: Final = hash_password
-        self._log: Final = log
-        self._refusals: Final[dict[int, Callable[[Identity, bytes, Any], EtcdError | None]]] = {
-            numbers.RANGE: self._range,
-            numbers.PUT: self._put,
-            numbers.DELETE_RANGE: self._delete_range,
-            numbers.TXN: self._txn,
-            numbers.LEASE_REVOKE: self._lease_revoke,
-            numbers.AUTH_USER_GET: self._user_get_refused,
-            numbers.AUTH_ROLE_GET: self._role_get_refused,
-        }
-        self.operations: Final[dict[int, Callable[[bytes, object], _Answer | _LongAnswer]]] = {
+    store: AuthStore
+    tokens: TokenProvider
+    leases: LeaseKeys
+    _: KW_ONLY
+    revision: Callable[[], int]
+    index: Callable[[], int]
+    hash_password: Callable[[bytes], Steps[bytes]]
+    log: Logger
+
+    def __post_init__(self) -> None:
+        self.operations: dict[int, Callable[[bytes, object], _Answer | _LongAnswer]] = {
             numbers.AUTH_ENABLE: self._enable,
             numbers.AUTH_DISABLE: self._disable,
             numbers.AUTHENTICATE: self._authenticate,
@@ -150,71 +134,42 @@ class AuthApplier:
         user = identity.decode(encoded_identity)
         if number in _NEED_ADMIN:
             return self.store.refuses_admin(user)
-        refuses = self._refusals.get(number)
-        return None if refuses is None else refuses(user, body, parsed)
+        if number == numbers.LEASE_REVOKE:
+            return refuses_lease(self.store, self.leases, user, parse_from_go(LeaseRevokeRequest, body).ID)
+        if number in (numbers.AUTH_USER_GET, numbers.AUTH_ROLE_GET):
+            refused = self.store.refuses_admin(user)
+            return None if refused is None or self._reads_own(user.username, number, body) else refused
+        request = _kv_request(number, body, parsed)
+        return None if request is None else refusal(self.store, self.leases, user, request)
 
-    def _range(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
-        return refusal(self.store, self._leases, user, decode.range_of(parse_from_go(RangeRequest, body)))
-
-    def _put(self, user: Identity, body: bytes, parsed: object) -> EtcdError | None:
-        return refusal(self.store, self._leases, user, decode.put_of_entry(body, parsed))
-
-    def _delete_range(self, user: Identity, body: bytes, parsed: object) -> EtcdError | None:
-        return refusal(self.store, self._leases, user, decode.delete_of_entry(body, parsed))
-
-    def _txn(self, user: Identity, body: bytes, parsed: object) -> EtcdError | None:
-        request = decode.txn_of_entry(body, parsed)
-        return refusal(
-            self.store, self._leases, user, request if isinstance(request, TxnOp) else finish(request)
-        )
-
-    def _lease_revoke(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
-        return refuses_lease(self.store, self._leases, user, parse_from_go(LeaseRevokeRequest, body).ID)
-
-    def _user_get_refused(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
-        """Return why a user may not read a user's record.
-
-        Root may read every record, and other users only their own.
-        """
-        refused = self.store.refuses_admin(user)
-        if refused is not None and text(_parse(AuthUserGetRequest, body).name) == user.username:
-            return None
-        return refused
-
-    def _role_get_refused(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
-        """Return why a user may not read a role.
-
-        Root may read every role, and other users only the roles granted to them.
-        """
-        refused = self.store.refuses_admin(user)
-        if refused is not None and self.store.has_role(
-            user.username, text(_parse(AuthRoleGetRequest, body).role)
-        ):
-            return None
-        return refused
+    def _reads_own(self, name: str, number: int, body: bytes) -> bool:
+        """Return whether a user asks for its own record or for one of its roles, which needs no root."""
+        if number == numbers.AUTH_USER_GET:
+            return text(_parse(AuthUserGetRequest, body).name) == name
+        return self.store.has_role(name, text(_parse(AuthRoleGetRequest, body).role))
 
     # --- enabling and authentication ----------------------------------------------------------------------
 
     def _enable(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
         if self.store.enable():
-            self._log.info("enabled authentication")
+            self.log.info("enabled authentication")
         else:
-            self._log.info("authentication is already enabled; ignored auth enable request")
-        return self._revision(), b""
+            self.log.info("authentication is already enabled; ignored auth enable request")
+        return self.revision(), b""
 
     def _disable(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
         if self.store.disable():
-            self._tokens.invalidate_all()
-            self._log.info("disabled authentication")
-        return self._revision(), b""
+            self.tokens.invalidate_all()
+            self.log.info("disabled authentication")
+        return self.revision(), b""
 
     def _status(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
         store = self.store
         response = AuthStatusResponse(enabled=store.enabled, authRevision=store.revision)
-        return self._revision(), response.SerializeToString()
+        return self.revision(), response.SerializeToString()
 
     def _authenticate(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
-        return self._revision(), self.log_in(body, self._index())
+        return self.revision(), self.log_in(body, self.index())
 
     def log_in(self, body: bytes, index: int) -> bytes:
         """Assign the token of an entry whose proposer has checked the password. Returns the response."""
@@ -225,10 +180,10 @@ class AuthApplier:
         user = self.store.user(name)
         if user is None or user.options.no_password:
             raise errors.ERR_AUTH_FAILED
-        if not self._tokens.is_logged:  # etcd logs all logins
+        if not self.tokens.is_logged:  # etcd logs all logins
             return b""
-        token = self._tokens.assign(name, self.store.revision, text(request.simple_token), index)
-        self._log.debug("authenticated a user", user_name=name)
+        token = self.tokens.assign(name, self.store.revision, text(request.simple_token), index)
+        self.log.debug("authenticated a user", user_name=name)
         return AuthenticateResponse(token=token).SerializeToString()
 
     # --- users --------------------------------------------------------------------------------------------
@@ -240,7 +195,7 @@ class AuthApplier:
             EtcdError: ERR_NO_PASSWORD_USER: the hash is not valid base64.
         """
         if password and not hashed:
-            return (yield from self._hash_password(password))
+            return (yield from self.hash_password(password))
         encoded = hashed.replace(b"\r", b"").replace(b"\n", b"")
         if len(encoded) % 4 or not _BASE64.fullmatch(encoded):
             raise ERR_NO_PASSWORD_USER
@@ -257,22 +212,21 @@ class AuthApplier:
             raise errors.ERR_USER_EMPTY
         if store.user(name) is not None:
             raise errors.ERR_USER_ALREADY_EXIST
-        has_password = options is None or not options.no_password
         hashed = b""
-        if has_password:
+        if options is None or not options.no_password:
             hashed = yield from self._password(request.password, request.hashedPassword)
         store.add_user(name, hashed, options)
-        self._log.info("added a user", user_name=name)
-        return self._revision(), [b""]
+        self.log.info("added a user", user_name=name)
+        return self.revision(), [b""]
 
     def _user_delete(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         name = text(_parse(AuthUserDeleteRequest, body).name)
         if self.store.enabled and name == ROOT:
-            self._log.error("cannot delete 'root' user", user_name=name)
+            self.log.error("cannot delete 'root' user", user_name=name)
         user = self.store.delete_user(name)
-        self._tokens.invalidate_user(name, self.store.revision)
-        self._log.info("deleted a user", user_name=name, user_roles=list(map(text, user.roles)))
-        return self._revision(), b""
+        self.tokens.invalidate_user(name, self.store.revision)
+        self.log.info("deleted a user", user_name=name, user_roles=list(map(text, user.roles)))
+        return self.revision(), b""
 
     def _user_change_password(self, body: bytes, _parsed: object) -> _LongAnswer:
         request = _parse(AuthUserChangePasswordRequest, body)
@@ -282,63 +236,63 @@ class AuthApplier:
         if not user.options.no_password:
             hashed = yield from self._password(request.password, request.hashedPassword)
         self.store.change_password(name, hashed)
-        self._tokens.invalidate_user(name, self.store.revision)
-        self._log.info("changed a password of a user", user_name=name, user_roles=list(map(text, user.roles)))
-        return self._revision(), [b""]
+        self.tokens.invalidate_user(name, self.store.revision)
+        self.log.info("changed a password of a user", user_name=name, user_roles=list(map(text, user.roles)))
+        return self.revision(), [b""]
 
     def _user_get(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         user = self.store.known_user(text(_parse(AuthUserGetRequest, body).name))
-        return self._revision(), with_bytes(AuthUserGetResponse)(roles=user.roles).SerializeToString()
+        return self.revision(), with_bytes(AuthUserGetResponse)(roles=user.roles).SerializeToString()
 
     def _user_list(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
         names = [user.name for user in self.store.users()]
-        return self._revision(), with_bytes(AuthUserListResponse)(users=names).SerializeToString()
+        return self.revision(), with_bytes(AuthUserListResponse)(users=names).SerializeToString()
 
     def _user_grant_role(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         request = _parse(AuthUserGrantRoleRequest, body)
         name, role = text(request.user), text(request.role)
         if self.store.grant_role(name, role):
-            self._log.info("granted a role to a user", user_name=name, added_role_name=role)
+            self.log.info("granted a role to a user", user_name=name, added_role_name=role)
         else:
-            self._log.warn("ignored grant role request to a user", user_name=name, duplicate_role_name=role)
-        return self._revision(), b""
+            self.log.warn("ignored grant role request to a user", user_name=name, duplicate_role_name=role)
+        return self.revision(), b""
 
     def _user_revoke_role(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         request = _parse(AuthUserRevokeRoleRequest, body)
         name, role = text(request.name), text(request.role)
         if self.store.enabled and name == role == ROOT:
-            self._log.error("'root' user cannot revoke 'root' role", user_name=name, role_name=role)
+            self.log.error("'root' user cannot revoke 'root' role", user_name=name, role_name=role)
         self.store.revoke_role(name, role)
-        self._log.info("revoked a role from a user", user_name=name, revoked_role_name=role)
-        return self._revision(), b""
+        self.log.info("revoked a role from a user", user_name=name, revoked_role_name=role)
+        return self.revision(), b""
 
     # --- roles --------------------------------------------------------------------------------------------
 
     def _role_add(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         name = text(_parse(AuthRoleAddRequest, body).name)
         self.store.add_role(name)
-        self._log.info("created a role", role_name=name)
-        return self._revision(), b""
+        self.log.info("created a role", role_name=name)
+        return self.revision(), b""
 
     def _role_delete(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         role = text(_parse(AuthRoleDeleteRequest, body).role)
         if self.store.enabled and role == ROOT:
-            self._log.error("cannot delete 'root' role", role_name=role)
+            self.log.error("cannot delete 'root' role", role_name=role)
         self.store.delete_role(role)
-        self._log.info("deleted a role", role_name=role)
-        return self._revision(), b""
+        self.log.info("deleted a role", role_name=role)
+        return self.revision(), b""
 
     def _role_get(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         name = text(_parse(AuthRoleGetRequest, body).role)
         role = self.store.known_role(name)
         if name == ROOT:
-            return self._revision(), AuthRoleGetResponse(perm=_ALL_KEYS).SerializeToString()
+            return self.revision(), AuthRoleGetResponse(perm=_ALL_KEYS).SerializeToString()
         role.ClearField("name")  # the rest is a response: to copy 100,000 permissions would take 100 ms
-        return self._revision(), role.SerializeToString()
+        return self.revision(), role.SerializeToString()
 
     def _role_list(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
         names = [role.name for role in self.store.roles()]
-        return self._revision(), with_bytes(AuthRoleListResponse)(roles=names).SerializeToString()
+        return self.revision(), with_bytes(AuthRoleListResponse)(roles=names).SerializeToString()
 
     def _role_grant_permission(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         request = _parse(AuthRoleGrantPermissionRequest, body)
@@ -348,17 +302,28 @@ class AuthApplier:
         self.store.grant_permission(text(request.name), permission)
         kind = permission.permType
         known = Permission.Type.Name(kind) if kind in Permission.Type.values() else ""
-        self._log.info(
-            "granted/updated a permission to a user", user_name=request.name, permission_name=known
-        )
-        return self._revision(), b""
+        self.log.info("granted/updated a permission to a user", user_name=request.name, permission_name=known)
+        return self.revision(), b""
 
     def _role_revoke_permission(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         request = _parse(AuthRoleRevokePermissionRequest, body)
         role = text(request.role)
         self.store.revoke_permission(role, request.key, request.range_end)
-        self._log.info("revoked a permission on range", role_name=role)
-        return self._revision(), b""
+        self.log.info("revoked a permission on range", role_name=role)
+        return self.revision(), b""
+
+
+def _kv_request(number: int, body: bytes, parsed: object) -> KvOp | None:
+    if number == numbers.RANGE:
+        return decode.range_of(parse_from_go(RangeRequest, body))
+    if number == numbers.PUT:
+        return decode.put_of_entry(body, parsed)
+    if number == numbers.DELETE_RANGE:
+        return decode.delete_of_entry(body, parsed)
+    if number == numbers.TXN:
+        request = decode.txn_of_entry(body, parsed)
+        return request if isinstance(request, TxnOp) else finish(request)
+    return None
 
 
 def _parse(kind: type[Message], body: bytes) -> Any:

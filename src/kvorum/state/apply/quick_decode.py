@@ -127,7 +127,6 @@ def read_range(data: bytes, at: int, end: int) -> RangeOp | None:
 
 
 def read_delete(data: bytes, at: int, end: int) -> DeleteOp | None:
-    """Decode the DeleteRangeRequest in ``data[at:end]``."""
     start, stop = _content(data, at, end)
     if not start < stop <= end or data[at] != _KEY:
         return None

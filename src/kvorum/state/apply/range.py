@@ -141,7 +141,6 @@ def _write_kvs(writer: PieceWriter, kvs: list[bytes]) -> int:
 
 
 def _one(view: Readable, r: RangeOp) -> bytes:
-    """Return the response to a range of a single key."""
     try:
         if r.count_only:  # without reading the value
             return encode([], view.range(r.key, b"", revision=r.revision, count_only=True).count, False)

@@ -7,6 +7,7 @@ parameters. Members of etcd that were built with Go before 1.19 use another one,
 """
 
 from collections.abc import Callable
+from operator import itemgetter
 from typing import Final
 
 type Pair[T] = tuple[bytes, T]
@@ -49,7 +50,7 @@ def _sort[T](pairs: list[Pair[T]], begin: int, end: int) -> None:
         else:
             _sort(pairs, after, end)
             end = middle
-    pairs[begin:end] = sorted(pairs[begin:end], key=_key_of)
+    pairs[begin:end] = sorted(pairs[begin:end], key=itemgetter(0))
 
 
 def _divide[T](
@@ -87,7 +88,3 @@ def _is_sorted[T](pairs: list[Pair[T]], begin: int, end: int) -> bool:
 
 def _swap[T](pairs: list[Pair[T]], one: int, other: int) -> None:
     pairs[one], pairs[other] = pairs[other], pairs[one]
-
-
-def _key_of[T](pair: Pair[T]) -> bytes:
-    return pair[0]

@@ -409,7 +409,6 @@ class AuthStore:
         return errors.ERR_PERMISSION_DENIED() if access is None else access
 
     def refuses_read(self, identity: Identity, key: bytes, range_end: bytes = b"") -> EtcdError | None:
-        """Return why a user may not read a key or a range; None if the user may."""
         if not self.enabled:
             return None
         access = self._current_permissions(identity)

@@ -46,7 +46,6 @@ class Deadlines[Name: (int, bytes)]:
         return len(self._heap) + len(self._old)
 
     def get(self, name: Name) -> float | None:
-        """Return when an ID is due, None if it has no deadline."""
         return self._at.get(name)
 
     def set(self, name: Name, at: float) -> None:

@@ -27,7 +27,7 @@ deadlines, and then one for each lease that does not wait for its step; expired 
 callbacks exist.
 """
 
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable
 from typing import Final, final
 
 from kvorum import errors
@@ -52,10 +52,6 @@ LEASE_REVOKE_RETRY_SECONDS: Final = 3.0
 ``defaultExpiredleaseRetryInterval``)."""
 MAX_LEASE_CHECKPOINTS_PER_ENTRY: Final = 1000
 """Checkpoints in one log entry (etcd: ``maxLeaseCheckpointBatchSize``)."""
-
-
-def _nothing(_ttl: float) -> None:
-    """Do nothing: the default observer."""
 
 
 _NO_KEYS: Final = KeySet()
@@ -148,7 +144,7 @@ class Lessor:
         self._waiting: dict[bytes, list[Callable[[bool], None]]] = {}
         self.granted = self.revoked = self.renewed = 0
         """Counters for the metrics."""
-        self.observe_ttl: Callable[[float], None] = _nothing
+        self.observe_ttl: Callable[[float], None] = lambda _: None
         """Called with the TTL of each granted lease, in seconds."""
         self._load()
 
@@ -313,7 +309,6 @@ class Lessor:
         return len(self._ttl) - len(self._keys)
 
     def lease_of(self, key: bytes) -> int:
-        """Return the lease a key is attached to, 0 for none."""
         return self._lease_of.get(key) or NO_LEASE
 
     def keys(self, lease_id: int) -> list[bytes]:
@@ -540,11 +535,8 @@ class Lessor:
         assert all(self._keys.values()), "an empty set of keys"
         for keys in self._keys.values():
             keys.check_invariants()
-        _only(self._keys, self._ttl)
-        _only(self._remaining, self._ttl)
-        _only(self._expired, self._ttl)
-        _only(self._waiting, self._ttl)
-        _only(self._proposed, self._ttl)
+        names = {*self._keys, *self._remaining, *self._expired, *self._waiting, *self._proposed}
+        assert names <= self._ttl.keys(), "state of a lease that does not exist"
         assert self.primary or not (self._expired or self._waiting), "only a primary knows what has expired"
         timed = {name for name in self._ttl if self._deadlines.get(name) is not None}
         assert len(timed) == len(self._deadlines), "a deadline without a lease"
@@ -556,7 +548,3 @@ class Lessor:
         stored = {name_of(lease_id): remaining for lease_id, _, remaining in codec.load(self._table)}
         kept = {name: self._remaining.get(name, 0) for name in self._ttl}
         assert stored == kept, "the table holds other leases or checkpoints"
-
-
-def _only(names: Iterable[bytes], leases: Mapping[bytes, int]) -> None:
-    assert all(name in leases for name in names), "state of a lease that does not exist"

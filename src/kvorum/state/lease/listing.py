@@ -29,7 +29,6 @@ class KeyListing:
         self._removed: Final = KeySet()
 
     def note_change(self, key: bytes, *, is_added: bool) -> None:
-        """Note that a key was added to the set, or removed from it."""
         if key < self._position:
             return
         same, opposite = (self._added, self._removed) if is_added else (self._removed, self._added)

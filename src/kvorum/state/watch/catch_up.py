@@ -78,15 +78,14 @@ class CatchUp:
         cohort = self._hub.take_synced()
         cohort.sent_revision = revision - 1 if changes else revision
         parts = in_parts(revision, changes, self._work.steps)
-        large = LargeRevision(revision, cohort, parts, self._deliverer, self._work.steps)
+        large = LargeRevision(revision, cohort, parts, self._hub, self._work.steps)
         large.source = changes
         self._large_new.add(large)
         self._hub.on_unsynced()
 
     def _read_in_steps(self, revision: int, cohort: WatcherGroup) -> None:
-        """Deliver a large revision of the history to a cohort."""
         parts = read_large(self._history, revision, self._work.steps)
-        large = LargeRevision(revision, cohort, parts, self._deliverer, self._work.steps)
+        large = LargeRevision(revision, cohort, parts, self._hub, self._work.steps)
         (self._large_recent if revision >= self._first_recent else self._large_old).add(large)
 
     def unblock(self, stream: WatchStream) -> None:

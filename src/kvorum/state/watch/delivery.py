@@ -218,21 +218,7 @@ class Deliverer:
             else:
                 watcher.stream.blocked[watcher] = None
 
-    # --- for a large revision (``large_revisions.Delivery``) ------------------------------------------------
-
-    @property
-    def max_response_bytes(self) -> int:
-        """Larger responses are split for watchers that requested fragments."""
-        return self._hub.max_response_bytes
-
-    @property
-    def is_full(self) -> bool:
-        """Whether the long events in all queues take too much memory."""
-        return self._hub.is_full
-
-    def header(self, revision: int) -> bytes:
-        """Return the header of a response that completes the events up to ``revision``."""
-        return self._hub.header(revision)
+    # --- for a large revision (``large_revisions.py``) ------ -----------------------------------------------
 
     def block_full(self, watchers: list[Watcher], revision: int) -> None:
         bound = self._hub.queue_bound()

@@ -52,10 +52,6 @@ WATCH_STREAM_QUEUE_BYTES: Final = 4 * 1024 * 1024
 history (etcd ``watchable_store.go``: ``chanBufLen`` = 128 responses of any size)."""
 
 
-def _nothing() -> None:
-    """Do nothing: the default callback."""
-
-
 @final
 class WatchHub:
     """All watch streams of a member.
@@ -127,8 +123,8 @@ class WatchHub:
         self.deliverer: Final[Deliverer] = Deliverer(self, history, self._work)
         self.catch_up: Final[CatchUp] = CatchUp(self, history, self.deliverer, self._work)
         self.progress: Final = ProgressTimer(self, progress_interval_seconds, jitter)
-        self.on_ready: Callable[[], None] = _nothing
-        self.on_unsynced: Callable[[], None] = _nothing
+        self.on_ready: Callable[[], None] = lambda: None
+        self.on_unsynced: Callable[[], None] = lambda: None
         self.revision = revision
         """The last revision passed to ``notify``."""
         self.synced = WatcherGroup()
@@ -219,7 +215,7 @@ class WatchHub:
         stream.live_watchers -= 1
         self._mark_synced(watcher)
         if reason:
-            stream.push(response.failed(self.header(self.sent_revision(watcher)), watcher.id, reason))
+            stream.push(response.canceled(self.header(self.sent_revision(watcher)), watcher.id, reason))
             self.on_failed(stream, reason)
         else:
             stream.push(response.compacted(self.header(0), watcher.id, self._history.compact_revision))
@@ -258,7 +254,6 @@ class WatchHub:
         self._begin_delivery(matched)
 
     def _notify_change(self, revision: int, kv: bytes) -> None:
-        """Gather or deliver the only change of a revision."""
         key = key_of(kv)
         subscriber_lists = self.synced.match_some(key, self._work.steps + 1)
         if not subscriber_lists:

@@ -186,7 +186,6 @@ def _remove[T](node: _Node[T] | None, start: bytes, end: bytes) -> _Node[T] | No
 
 
 def _join[T](left: _Node[T] | None, right: _Node[T] | None) -> _Node[T] | None:
-    """Join the two subtrees of a removed node."""
     if left is None:
         return right
     if right is None:

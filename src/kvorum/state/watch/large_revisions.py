@@ -18,14 +18,17 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from operator import itemgetter
-from typing import Any, Final, Protocol, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.base.limits import WATCH_CATCH_UP_BYTES
 from kvorum.runtime.garbage import Freezer
-from kvorum.state.watch.response import Event, EventBatch, PreviousValues
+from kvorum.state.watch.response import Event, EventBatch
 from kvorum.state.watch.watcher import Watcher, WatcherGroup
 from kvorum.storage.mvcc.scan import CompactedError
 from kvorum.storage.mvcc.sorting import Sorter
+
+if TYPE_CHECKING:
+    from kvorum.state.watch.hub import WatchHub
 
 type Change = tuple[int, bytes, bytes]
 """The revision, the key, and the KeyValue as an event carries it."""
@@ -42,27 +45,6 @@ _FREED_PER_EVENT: Final = 3
 """How many changes are freed in the time that is needed to create an event."""
 
 
-class Delivery(PreviousValues, Protocol):
-    """What delivers the events (``delivery.Deliverer``)."""
-
-    @property
-    def max_response_bytes(self) -> int:
-        """Larger responses are split for watchers that requested fragments."""
-
-    @property
-    def is_full(self) -> bool:
-        """Whether all queues together hold too much."""
-
-    def header(self, revision: int) -> bytes:
-        """Return the header of a response that completes the events up to ``revision``."""
-
-    def block_full(self, watchers: list[Watcher], revision: int) -> None:
-        """Block those of the watchers whose queue is full."""
-
-    def serve(self, watchers: list[Watcher], batch: EventBatch | None, revision: int) -> None:
-        """Queue the events of ``revision`` for watchers, if there are any, and let them read on after it."""
-
-
 @final
 class LargeRevision:
     """One revision and the cohorts that need it.
@@ -71,7 +53,7 @@ class LargeRevision:
         revision: the revision of all changes.
         cohort: the first watchers; the group belongs to this object until the last step is done.
         parts: the changes, one part per step.
-        delivery: queues the events.
+        hub: its deliverer queues the events.
         at_once: number of events created, or watchers served, in one step.
     """
 
@@ -80,7 +62,7 @@ class LargeRevision:
         revision: int,
         cohort: WatcherGroup,
         parts: Iterable[list[Change]],
-        delivery: Delivery,
+        hub: WatchHub,
         at_once: int,
     ) -> None:
         self.revision: Final = revision
@@ -89,7 +71,8 @@ class LargeRevision:
         self.source: list[bytes] = []
         """The list from which ``parts`` reads, if the revision was just applied."""
         self._parts: Final = parts
-        self._delivery: Final = delivery
+        self._hub: Final = hub
+        self._delivery: Final = hub.deliverer
         self._at_once: Final = at_once
 
     def drop_cancelled(self) -> None:
@@ -128,7 +111,7 @@ class LargeRevision:
         events: list[Event | None] = [None] * len(changes)
         left = _SECTIONS_IN_A_TURN * len(changes)
         for section in sorted(sections, key=lambda section: section[1] - section[0]):
-            if left < 0 and (others_wait() or self._delivery.is_full):
+            if left < 0 and (others_wait() or self._hub.is_full):
                 break
             left -= section[1] - section[0]
             yield from self._deliver(section, sections[section], by_key, changes, events)
@@ -188,7 +171,7 @@ class LargeRevision:
                     self.events_built += 1
                 received.append(event)
             yield len(places) or self._at_once  # no places while they are sorted
-        batch = EventBatch(self._delivery.header(self.revision), received, self._delivery)
+        batch = EventBatch(self._hub.header(self.revision), received, self._delivery)
         for subscribers in subscriber_lists:
             yield from self._serve(subscribers, batch)
 
@@ -202,7 +185,7 @@ class LargeRevision:
             yield from batch.build(last.variant, self._at_once)
             responses = 1
             if last.fragment:
-                max_bytes = self._delivery.max_response_bytes
+                max_bytes = self._hub.max_response_bytes
                 for _ in batch.build_fragments(last.variant, last.id_field, max_bytes):
                     yield self._at_once
                 responses = batch.fragment_count(last.variant, max_bytes)

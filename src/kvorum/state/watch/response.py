@@ -176,7 +176,6 @@ class EventBatch:
         self._sizes = [0] * VARIANTS
 
     def fields(self, variant: int) -> list[bytes]:
-        """Return the events that pass a variant's filters, as fields of a response."""
         fields = self._fields[variant]
         if fields is None:
             unwanted, with_prev = _options_of(variant)
@@ -294,42 +293,6 @@ def _split(fields: list[bytes], room: int) -> Iterator[list[bytes]]:
     yield fields[begin:]
 
 
-@final
-class MatchedEvents:
-    """The events that match a group's watchers, and the subscriber lists that receive them."""
-
-    __slots__ = ("_group", "_places", "events")
-
-    def __init__(self, group: WatcherGroup) -> None:
-        self._group: Final = group
-        self._places: Final[dict[int, tuple[list[Watcher], list[int]]]] = {}
-        self.events: Final[list[Event]] = []
-
-    def add(self, changes: Iterable[tuple[int, bytes, bytes]]) -> None:
-        """Match more changes (revision, key, KeyValue) with the group."""
-        match, events, places = self._group.match, self.events, self._places
-        for revision, key, kv in changes:
-            subscriber_lists = match(key)
-            if not subscriber_lists:
-                continue
-            for subscribers in subscriber_lists:
-                places.setdefault(id(subscribers), (subscribers, []))[1].append(len(events))
-            events.append(Event(revision, key, kv))
-
-    def batches(self, header: bytes, past: PreviousValues) -> list[tuple[list[Watcher], EventBatch]]:
-        """Return each subscriber list with its events. Lists that receive the same events share one batch."""
-        events = self.events
-        batches: dict[tuple[int, ...], EventBatch] = {}
-        batched = []
-        for subscribers, places in self._places.values():
-            name = tuple(places)
-            batch = batches.get(name)
-            if batch is None:
-                batch = batches[name] = EventBatch(header, [events[place] for place in places], past)
-            batched.append((subscribers, batch))
-        return batched
-
-
 def match_events(
     group: WatcherGroup, changes: Iterable[tuple[int, bytes, bytes]], header: bytes, past: PreviousValues
 ) -> tuple[list[tuple[list[Watcher], EventBatch]], int]:
@@ -337,9 +300,24 @@ def match_events(
 
     Lists that receive the same events share one batch. Also returns the number of events created.
     """
-    matched = MatchedEvents(group)
-    matched.add(changes)
-    return matched.batches(header, past), len(matched.events)
+    events: list[Event] = []
+    matched: dict[int, tuple[list[Watcher], list[int]]] = {}
+    for revision, key, kv in changes:
+        subscriber_lists = group.match(key)
+        if not subscriber_lists:
+            continue
+        for subscribers in subscriber_lists:
+            matched.setdefault(id(subscribers), (subscribers, []))[1].append(len(events))
+        events.append(Event(revision, key, kv))
+    batches: dict[tuple[int, ...], EventBatch] = {}
+    batched = []
+    for subscribers, places in matched.values():
+        name = tuple(places)
+        batch = batches.get(name)
+        if batch is None:
+            batch = batches[name] = EventBatch(header, [events[place] for place in places], past)
+        batched.append((subscribers, batch))
+    return batched, len(events)
 
 
 def created(header: bytes, watch_id: int) -> bytes:
@@ -351,8 +329,9 @@ def refused(header: bytes, watch_id: int, reason: str) -> bytes:
     return header + encode_id(watch_id) + _CREATED + _CANCELED + _reason_field(reason)
 
 
-def canceled(header: bytes, watch_id: int) -> bytes:
-    return header + encode_id(watch_id) + _CANCELED
+def canceled(header: bytes, watch_id: int, reason: str = "") -> bytes:
+    """Return the response to a cancel request, or with a reason the end of a watch that cannot be served."""
+    return header + encode_id(watch_id) + _CANCELED + (_reason_field(reason) if reason else b"")
 
 
 def compacted(header: bytes, watch_id: int, compact_revision: int) -> bytes:
@@ -361,11 +340,6 @@ def compacted(header: bytes, watch_id: int, compact_revision: int) -> bytes:
     Like etcd's, it has no reason, and its header has no revision.
     """
     return header + encode_id(watch_id) + _CANCELED + _COMPACT_REVISION_TAG + varint(compact_revision)
-
-
-def failed(header: bytes, watch_id: int, reason: str) -> bytes:
-    """Return the end of a watch that the member cannot serve any further."""
-    return header + encode_id(watch_id) + _CANCELED + _reason_field(reason)
 
 
 def progress(header: bytes, watch_id: int) -> bytes:

@@ -210,10 +210,7 @@ class WatchStream:
         hub = self._hub
         revision = hub.revision if watcher.ended else hub.sent_revision(watcher)
         self._forget(watcher)
-        header = hub.header(revision)
-        self.push(
-            response.failed(header, watch_id, reason) if reason else response.canceled(header, watch_id)
-        )
+        self.push(response.canceled(hub.header(revision), watch_id, reason))
         self.answer_progress()
         return True
 
@@ -263,7 +260,6 @@ class WatchStream:
         return bool(self.watchers)
 
     def _forget(self, watcher: Watcher) -> None:
-        """End a watch that was removed from ``watchers``."""
         self.reporting.pop(watcher.id_field, None)
         self.later.pop(watcher.id_field, None)
         self._hub.memory.long_keys.used -= watcher.long_key

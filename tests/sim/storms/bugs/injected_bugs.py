@@ -36,8 +36,8 @@ from kvorum.server.ready import LogOnDisk, ReadyLoop
 from kvorum.server.snapshots.local import Snapshots
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.sim.bugs import injected_bugs
-from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import do_nothing
+from kvorum.sim.bugs.injected_bugs import Bug
 from kvorum.state.apply import alarms, applier, auth, decode
 from kvorum.state.lease.lessor import Lessor
 from kvorum.state.watch import catch_up

@@ -14,8 +14,8 @@ from kvorum.member.integrity.start_check import StartCheck
 from kvorum.member.integrity.status import PeerStatus, Promise
 from kvorum.member.integrity.watch import Watch
 from kvorum.raft.rawnode import RawNode
-from kvorum.sim.bugs.bug import Bug
 from kvorum.sim.bugs.bug_patches import do_nothing
+from kvorum.sim.bugs.injected_bugs import Bug
 from tests.sim.storms.bugs import repair_patches as patches
 from tests.sim.storms.bugs.bug_patches import always_false, always_true
 from tests.sim.storms.profile import StormProfile
