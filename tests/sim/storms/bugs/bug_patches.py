@@ -400,7 +400,7 @@ def queue_before_encoding(original: Function) -> Function:
         try:
             return original(changes, change, done, check)
         except UnicodeEncodeError:
-            changes._waiting[0] = _Waiter(change, change, check, changes._timers.time(), done)
+            changes._waiting[0] = _Waiter(change, change, check, changes.timers.time(), done)
             raise
 
     return propose
