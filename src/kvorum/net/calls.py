@@ -95,7 +95,6 @@ class CallRecord:
     def pass_end(
         self, interceptors: tuple[Interceptor, ...], code: int, error: str, response: list[bytes], size: int
     ) -> None:
-        """Record the result, and show it to the interceptors."""
         self.code, self.error, self.response, self.response_bytes = code, error, response, size
         for interceptor in interceptors:
             interceptor.end(self)
@@ -189,6 +188,5 @@ class Interceptors:
         return Chain(self._meter, [one.for_method(path, is_stream) for one in self._ordered])
 
     def of_route(self, path: str) -> Chain | None:
-        """Return the chain of an HTTP route, or None if it would be empty."""
         chain = Chain(self._meter, [one.for_route(path) for one in self._ordered])
         return chain if chain.all else None

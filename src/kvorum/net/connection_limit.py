@@ -46,8 +46,6 @@ TLS_BYTES: Final = 40 * 1024
 
 
 class QuietConnection(Protocol):
-    """A connection that may be quiet."""
-
     def quiet_since(self) -> float:
         """Return the loop's time of its last progress, or infinity if it is not quiet."""
 
@@ -193,7 +191,6 @@ class ConnectionLimit:
 
     @property
     def used(self) -> int:
-        """The number of open connections."""
         return sum(count() for count in self._counts)
 
     def connections(self) -> list[QuietConnection]:
@@ -201,12 +198,10 @@ class ConnectionLimit:
         return [one for source in self._sources for one in source() if one.idle_bytes()]
 
     def by_host(self) -> Counter[str]:
-        """Return the number of each host's TCP connections."""
         addresses = (one.extra_info("peername") for one in self.connections())
         return Counter(address[0] for address in addresses if isinstance(address, tuple))
 
     def has_room(self, *, for_peers: bool) -> bool:
-        """Return whether one more connection may be accepted."""
         return self.used < (self.maximum if for_peers else self.for_clients)
 
     def make_room(self, *, is_urgent: bool = True) -> bool:

@@ -51,7 +51,6 @@ class LoadSampler:
         self._random: Final = Random(0)
 
     def weight(self) -> int:
-        """Return the weight of the next item."""
         if self.skipped > 0:
             self.skipped -= 1
             return 0
@@ -103,7 +102,6 @@ class Meter:
         self._exact = 1
 
     def weight(self, tally: Tally, size: int) -> int:
-        """Return the weight of a connection's next request."""
         if size >= LARGE_BYTES:
             return 1
         if tally.sampled_in == self._period:

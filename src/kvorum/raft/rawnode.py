@@ -148,8 +148,6 @@ class ProgressStatus:
     is_paused: bool
     recent_active: bool
     pending_snapshot: int
-    inflight_messages: int
-    inflight_bytes: int
 
 
 @final
@@ -167,9 +165,6 @@ class Status:
     lead_transferee: int
     first_index: int
     last_index: int
-    stable_index: int
-    uncommitted_size: int
-    pending_reads: int
     conf_state: ConfState
     progress: Mapping[int, ProgressStatus]
 
@@ -358,13 +353,10 @@ class RawNode:
         self._raft.step(Message(MSG_UNREACHABLE, from_=member))
 
     def report_snapshot(self, member: int, ok: bool) -> None:
-        """Report whether the snapshot sent to ``member`` arrived."""
         self._raft.step(Message(MSG_SNAP_STATUS, from_=member, reject=not ok))
 
     def unapplied_entries(self) -> list[Entry]:
-        """Return the entries of the log that are not applied yet."""
-        log = self._raft.log
-        return log.slice(max(log.applied + 1, log.first_index), log.last_index + 1)
+        return self.entries_after(self._raft.log.applied)
 
     def campaign_only_if(self, condition: Callable[[], bool]) -> None:
         """Begin no election while ``condition`` returns False. The member still votes."""
@@ -504,7 +496,6 @@ class RawNode:
 
     @property
     def is_leader(self) -> bool:
-        """Whether this member believes that it is the leader."""
         return self._raft.lead == self._raft.id
 
     @property
@@ -561,7 +552,6 @@ class RawNode:
         return self._raft.log.slice(start, max(start, self.last_index + 1))
 
     def status(self) -> Status:
-        """Return a copy of the current state."""
         raft, log = self._raft, self._raft.log
         progress: dict[int, ProgressStatus] = {}
         if self.is_leader:
@@ -574,8 +564,6 @@ class RawNode:
                     pr.is_paused(),
                     pr.recent_active,
                     pr.pending_snapshot,
-                    pr.inflights.count,
-                    pr.inflights.size_bytes,
                 )
         return Status(
             raft.id,
@@ -588,9 +576,6 @@ class RawNode:
             raft.lead_transferee,
             log.first_index,
             log.last_index,
-            log.stable,
-            raft.uncommitted_size,
-            len(raft.reads),
             raft.config.conf_state(),
             progress,
         )

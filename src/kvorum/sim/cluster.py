@@ -77,7 +77,6 @@ class SimulatedCluster:
     # --- members --------------------------------------------------------------------------------------------
 
     def create(self) -> None:
-        """Start the founding members."""
         self.add_founders()
         for member in self.members:
             member.start()
@@ -152,7 +151,6 @@ class SimulatedCluster:
 
     @property
     def up(self) -> list[SimulatedMember]:
-        """The members that run."""
         return [member for member in self.members if member.running is not None]
 
     def leader(self) -> SimulatedMember | None:
@@ -192,7 +190,6 @@ class SimulatedCluster:
         process.run(lambda: process.create_task(receive()))
 
     def at_host(self, host: str) -> SimulatedMember | None:
-        """Return the member at a host name of ``_peer_url``."""
         name = host.partition(".")[0]
         return next((member for member in self.members if member.name == name), None)
 
@@ -227,7 +224,6 @@ class SimulatedCluster:
             running.process.call_soon(lambda: node.ready.run_or_stop_member(lambda: notify(sender)))
 
     def stepped(self, member: SimulatedMember) -> None:
-        """Check a member after one of its steps."""
         self.observer(member, None)
         self.raft_checker.check(member)
 
@@ -236,7 +232,6 @@ class SimulatedCluster:
         self.raft_checker.sent(member, message)
 
     def applied(self, member: SimulatedMember, entry: Entry) -> None:
-        """Check an entry that a member is about to apply."""
         if self.raft_checker.apply(member, entry):
             self._apply_to_model(member, entry)
 

@@ -119,7 +119,6 @@ class SimulatedMember:
 
     @property
     def process(self) -> Process | None:
-        """The member's process, or None while it is down."""
         return None if self.running is None else self.running.process
 
     def commit_in_files(self) -> int:
@@ -250,7 +249,9 @@ class SimulatedMember:
             sync_in_background=self._sync_database,
             sender=ObservedSender(peers.notices, lambda message: cluster.sent(self, message)),
             connections=peers.connections,
-            is_sending_snapshot=peers.peering.source.in_flight if cluster.profile.keeps_log else _never,
+            is_sending_snapshot=peers.peering.source.in_flight
+            if cluster.profile.keeps_log
+            else lambda: False,
             ids=ids,
             failed=self.fail,
             removed=self._removed,
@@ -313,7 +314,6 @@ class SimulatedMember:
     # --- the world outside the parts ----------------------------------------------------------------------
 
     def work_seconds(self) -> float:
-        """Return how long a thread or another process needs for a job."""
         return self.machine.work_seconds()
 
     def run_program(self, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
@@ -398,7 +398,6 @@ class SimulatedMember:
         running.process.call_later(self.work_seconds(), running.background.submit, work, done)
 
     def describe(self) -> str:
-        """Describe the member's state, for the failure message."""
         if self.running is None:
             return "removed" if self.removed else "down"
         status, unfinished = self.running.parts.raft.status(), self.running.unfinished_work()
@@ -471,7 +470,6 @@ class SimulatedMember:
             store.backend.abandon()
 
     def _notify_clients(self) -> None:
-        """Notify the clients that were connected."""
         calls = list(self.calls.values())
         self.calls.clear()
         for broken in calls:
@@ -482,7 +480,3 @@ class SimulatedMember:
         if self.process is not None:
             self.crash(power=False)
         shutil.rmtree(self.machine.directory, ignore_errors=True)
-
-
-def _never() -> bool:
-    return False

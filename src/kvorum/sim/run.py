@@ -16,6 +16,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, final
 
+from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest
 from kvorum.runtime import garbage
 from kvorum.sim.checkers import linearizability
@@ -176,7 +177,6 @@ class Run:
         self._tasks = [self._loop.create_task(self._report_errors(each)) for each in self._workload()]
 
     def _workload(self) -> list[Coroutine[Any, Any, None]]:
-        """Return the work of each client."""
         clients = [self._client(f"c{number}") for number in range(self._profile.clients)]
         clients += [self._client(f"r{number}", only_reads=True) for number in range(self._profile.readers)]
         return [client.run() for client in clients]
@@ -208,7 +208,6 @@ class Run:
                 )
 
     def _describe_unsettled(self) -> str:
-        """Describe what has not settled, for the failure message."""
         cluster = self.cluster
         parts = [f"{member.name} {member.describe()}" for member in cluster.members if member.starts]
         parts += ["a client waits" for task in self._tasks if not task.done()]
@@ -281,11 +280,7 @@ class Run:
             store.compactions.finish()
             store.check_invariants()
             kvs = store.range(b"\0", b"\0").kvs
-            found = {}
-            for kv in kvs:
-                message = type(next(iter(expected.values()))).FromString(kv) if expected else None
-                if message is not None:
-                    found[message.key] = message
+            found = {message.key: message for message in map(KeyValue.FromString, kvs)}
             if found != expected or len(kvs) != len(expected):
                 raise ViolationError(
                     "final-state", f"{member.name} holds {sorted(found)}, not {sorted(expected)}"

@@ -25,8 +25,6 @@ class ViolationError(Exception):
 class Trace:
     """The trace of one run. ``echo`` also receives each line at once."""
 
-    __slots__ = ("_clock", "_echo", "_hash", "lines", "on_fault", "tail")
-
     def __init__(self, clock: Callable[[], float], echo: Callable[[str], None] | None = None) -> None:
         self._clock: Final = clock
         self._echo: Final = echo
@@ -36,7 +34,6 @@ class Trace:
         self.tail: Final[deque[str]] = deque(maxlen=TAIL_LINES)
 
     def note(self, text: str) -> None:
-        """Add a line."""
         line = f"{self._clock():9.4f} {text}"
         self._hash.update(line.encode())
         self.lines += 1

@@ -28,8 +28,6 @@ from kvorum.server.reads.linearizable import LinearizableReads, Read
 from kvorum.server.reads.reader import Reader
 from kvorum.state.apply.applier import Result
 
-type Propose = ProposeWrite
-
 
 class Methods(Protocol):
     """Where services register their methods: a ``GrpcServer``, or the simulator's table."""
@@ -56,7 +54,6 @@ class Responder:
         return self._reader.revision
 
     def header(self, revision: int) -> bytes:
-        """Return the encoded header of a response at ``revision``."""
         return self._header.encode(revision, self._position.term)
 
     def reply(self, call: UnaryCall, revision: int, body: bytes) -> None:
@@ -64,11 +61,7 @@ class Responder:
         call.reply(self.header(revision) + body)
 
     def reply_in_pieces(self, call: UnaryCall, revision: int, pieces: Sequence[Piece]) -> None:
-        """Answer like ``reply``, with a large response in several pieces."""
         call.reply_in_pieces([self.header(revision), *pieces])
-
-    def answer(self, call: UnaryCall, result: Result) -> None:
-        Reply(self, call)(result)
 
 
 @final
@@ -102,7 +95,7 @@ class Writes:
         body: bytes,
         done: Done,
         parsed: object,
-        through: Propose | None = None,
+        through: ProposeWrite | None = None,
     ) -> None:
         """Propose a request as ``propose`` does, in the form that enters the log.
 
@@ -120,7 +113,7 @@ class Writes:
 
     def _propose_allowed(
         self,
-        through: Propose,
+        through: ProposeWrite,
         call: UnaryCall,
         number: int,
         body: bytes,

@@ -43,8 +43,6 @@ class BadSizeError(DiscoveryError):
 
 @final
 class BadEndpointError(DiscoveryError):
-    """The endpoint is not a discovery service."""
-
     def __init__(self) -> None:
         super().__init__("discovery: bad discovery endpoint")
 
@@ -67,7 +65,7 @@ class DuplicateNameError(DiscoveryError):
 
 @final
 class InvalidUrlError(DiscoveryError):
-    def __init__(self, what: str = "URL") -> None:
+    def __init__(self, what: str) -> None:
         super().__init__(f"discovery: invalid {what}")
 
 

@@ -66,7 +66,6 @@ class CurrentRequest:
         self._task.add_done_callback(drop_cancellation)
 
     def run_stream(self, sending: Coroutine[Any, Any, None]) -> None:
-        """Run the task that sends the body of the response."""
         self._task = self._loop.create_task(sending)
         self._task.add_done_callback(drop_cancellation)
 
@@ -97,7 +96,6 @@ class CurrentRequest:
         return size > 0
 
     def finish(self) -> None:
-        """Make room for the next request."""
         self.request = None
 
     def cancel(self) -> None:
@@ -121,7 +119,6 @@ class CurrentRequest:
             self._call(request, request.on_writable)
 
     def failed(self, request: HttpRequest, error: Exception) -> HttpResponse:
-        """Log an exception of a handler, and return the response for it."""
         self._logger.error(
             "HTTP handler failed",
             error=error,

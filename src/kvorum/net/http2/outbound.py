@@ -55,7 +55,6 @@ _END_STREAM: Final = frames.END_STREAM
 
 
 def _queue_of(stream: Stream) -> SendQueue:
-    """Return the queue for a stream's next message."""
     outgoing = stream.outgoing
     if outgoing is None:
         outgoing = stream.outgoing = SendQueue()
@@ -154,7 +153,7 @@ class Outbound:
             self._finish(stream, self.template.overflow)
             return
         self.send_headers(stream, self.template.headers)
-        self.send_message(stream, message)
+        self.send_messages(stream, [message])
         self.send_trailers(stream, self.template.trailers)
 
     def respond_in_pieces(self, stream: Stream, pieces: Sequence[Piece], length: int) -> None:
@@ -195,7 +194,7 @@ class Outbound:
             self.shared_saving -= outgoing.size - own
 
     def send_pieces(self, stream: Stream, pieces: Sequence[Piece], length: int) -> None:
-        """Send one large message as ``send_message`` does, without joining or copying its pieces.
+        """Send one large message as ``send_messages`` does, without joining or copying its pieces.
 
         If some of them are deferred, it must be the stream's last message.
         """
@@ -263,27 +262,18 @@ class Outbound:
         if stream.state != CLOSED:
             self._header_frame(stream.id, block, _END_HEADERS)
 
-    def send_message(self, stream: Stream, message: bytes) -> None:
-        """Send one uncompressed message as DATA, now or when windows and budget allow it."""
-        self._send_parts(stream, [_prefix(len(message)), message], _MESSAGE_PREFIX + len(message))
-
     def send_messages(self, stream: Stream, messages: list[bytes]) -> None:
-        """Send several messages, which share DATA frames."""
+        """Send uncompressed messages, which share DATA frames, now or when windows and budget allow it."""
         parts: list[bytes] = []
         size = 0
         for message in messages:
             parts.append(_prefix(len(message)))
             parts.append(message)
             size += _MESSAGE_PREFIX + len(message)
-        if size:
-            self._send_parts(stream, parts, size)
-
-    def _send_parts(self, stream: Stream, parts: list[bytes], size: int) -> None:
-        """Send ``size`` bytes without copying them: in one frame if they fit and nothing else waits."""
-        if stream.state == CLOSED:
+        if not size or stream.state == CLOSED:
             return
         outgoing = stream.outgoing
-        if (
+        if (  # one frame, without a copy, if they fit and nothing else waits
             (outgoing is None or not outgoing.size)
             and size <= stream.send_window
             and size <= self.send_window
@@ -332,7 +322,6 @@ class Outbound:
         self._close(stream)
 
     def unsent_of(self, stream: Stream) -> int:
-        """Return how many bytes of the stream wait to be sent."""
         return stream.outgoing.size if stream.outgoing is not None else 0
 
     @property
@@ -427,7 +416,6 @@ class Outbound:
                 _release_sent_part(queue.chunks)
 
     def _data_frame(self, stream: Stream, outgoing: SendQueue) -> None:
-        """Send one DATA frame of the queued data."""
         room = min(min(stream.send_window, self.send_window), self.send_budget)  # mypyc compiles only pairs
         size = min(min(outgoing.size, room), self.peer_frame_size)
         before = outgoing.size
@@ -495,7 +483,6 @@ class Outbound:
             del self.reset_ids[next(iter(self.reset_ids))]
 
     def check_sending(self) -> None:
-        """Assert the invariants of the class, for tests."""
         assert len(self.reset_ids) <= REMEMBERED_RESETS
         assert self.headers.keys() <= self.streams.keys()
         assert self.header_bytes == sum(self.headers.values())
@@ -516,5 +503,4 @@ class Outbound:
 
 
 def _prefix(size: int) -> bytes:
-    """Return the prefix of an uncompressed message."""
     return _PREFIXES[size] if size < 512 else _PACK_PREFIX(0, size)

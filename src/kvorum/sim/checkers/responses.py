@@ -99,7 +99,6 @@ LOST: Final = "no-lost-write"
 
 
 def take_revision(response: Any) -> int:
-    """Remove a response's header and return its revision."""
     revision = int(response.header.revision)
     response.ClearField("header")
     return revision
@@ -133,8 +132,6 @@ class Operation:
 
 
 class Oracle:
-    """Checks the clients' operations against the entries that members apply (see the module)."""
-
     def __init__(self) -> None:
         self.model = Model()
         self.operations: Final[list[Operation]] = []
@@ -152,7 +149,6 @@ class Oracle:
     # --- operations of clients ------------------------------------------------------------------------------
 
     def begin(self, client: str, kind: str, request: ProtobufMessage, now: float) -> Operation:
-        """Record that a client sends a request."""
         number = len(self.operations) + 1
         operation = Operation(number, client, kind, request, now, self._floor)
         self.operations.append(operation)
@@ -164,7 +160,6 @@ class Oracle:
         operation.shown = self._shown.get(run, 0)
 
     def assign_id(self, request_id: int, number: int) -> None:
-        """Record the request ID that a member gives to an operation."""
         self._by_id.setdefault(request_id, []).append(self.operations[number - 1])
 
     def _operation_of(self, request: InternalRaftRequest) -> Operation | None:
@@ -183,7 +178,6 @@ class Oracle:
             raise ViolationError(LINEARIZABLE, f"{operation} was refused, and applied at {operation.index}")
 
     def written(self, operation: Operation, body: bytes, error: str, now: float) -> None:
-        """Check the response or the error of a write."""
         operation.ended = now
         if not operation.index:
             if error not in REFUSALS and not (error == _KEY_NOT_FOUND and _may_lose_keys(operation.request)):
@@ -216,7 +210,6 @@ class Oracle:
         self._floor = max(self._floor, operation.index)
 
     def read(self, operation: Operation, body: bytes, error: str, now: float) -> None:
-        """Check the response to a linearizable read."""
         operation.ended = now
         if error:
             self._check_read_error(operation, error)
@@ -288,10 +281,7 @@ class Oracle:
         data = entry.data
         if entry.type != ENTRY_NORMAL:
             self._count_promotions(entry)
-        if entry.type != ENTRY_NORMAL or not data:
-            self.model.apply(entry, None)
-            return None
-        if requests.decode(data)[1] == request_numbers.V2:
+        if entry.type != ENTRY_NORMAL or not data or requests.decode(data)[1] == request_numbers.V2:
             self.model.apply(entry, None)
             return None
         request = request_of(entry)

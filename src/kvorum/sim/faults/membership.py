@@ -75,7 +75,6 @@ class MembershipFaults:
         return newcomer is not None
 
     def remove(self) -> None:
-        """Propose to remove a member."""
         at = self._random_run()
         if at is None:
             return
@@ -155,10 +154,8 @@ class MembershipFaults:
         self._cluster.trace.note(f"{conf_changes.KIND_NAMES[change.kind]} {change.member_id:x}")
 
         def propose() -> None:
-            try:
-                at.node.reconfigure.propose(change, _ignore)
-            except EtcdError:
-                return
+            with suppress(EtcdError):
+                at.node.reconfigure.propose(change, lambda _: None)
 
         at.process.run(lambda: at.node.ready.run_or_stop_member(propose))
 
@@ -176,7 +173,6 @@ class MembershipFaults:
     # --- new members ----------------------------------------------------------------------------------------
 
     def _start_added_members(self) -> None:
-        """Start the proposed members that the cluster has added."""
         cluster = self._cluster
         for member_id, (member, info) in list(self._waiting.items()):
             if any(member_id in other.require().node.cluster.members for other in cluster.up):
@@ -184,7 +180,3 @@ class MembershipFaults:
                 cluster.join(member, info)
         if self._waiting and not cluster.is_over:
             cluster.loop.call_later(POLL_SECONDS, self._start_added_members)
-
-
-def _ignore(_error: EtcdError | None) -> None:
-    """Do nothing: no caller waits for the result."""

@@ -14,10 +14,13 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any, Final, Protocol, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.runtime.helpers.child import STANDARD_INPUT
 from kvorum.sim.platform.loop import SimulatedLoop
+
+if TYPE_CHECKING:
+    from kvorum.sim.member import SimulatedMember
 
 _SHORTEST_DELAY_SECONDS: Final = 1e-6
 """A real clock advances during any delay. Code that waits for the rest of a rounded time depends on that."""
@@ -25,28 +28,13 @@ UNWINDING_STEPS: Final = 100_000
 """More steps than the tasks of a killed process need to end."""
 
 
-class Environment(Protocol):
-    """The world outside a process: other members, threads and programs."""
-
-    async def dial(
-        self, process: Process, factory: Callable[[], asyncio.Protocol], host: str
-    ) -> tuple[asyncio.Transport, asyncio.Protocol]:
-        """Open a connection to a host. Raises OSError."""
-
-    def work_seconds(self) -> float:
-        """Return how long a thread or another process needs for the next job."""
-
-    def run_program(self, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
-        """Run a program to its end. Returns its exit code, its output and its errors."""
-
-
 class Process(asyncio.BaseEventLoop):
     """One run of a member's program. ``after`` is called after each callback: that is one step."""
 
     def __init__(
-        self, loop: SimulatedLoop, rate: float, after: Callable[[], None], environment: Environment
+        self, loop: SimulatedLoop, rate: float, after: Callable[[], None], environment: SimulatedMember
     ) -> None:
-        """``rate`` is the speed of the process's clock; 1.0 is correct."""
+        """``rate`` is the speed of the process's clock; 1.0 is correct. ``environment`` is its world."""
         super().__init__()
         self._loop: Final = loop
         self._rate: Final = rate
@@ -76,7 +64,6 @@ class Process(asyncio.BaseEventLoop):
         *args: *Ts,
         context: contextvars.Context | None = None,
     ) -> asyncio.TimerHandle:
-        """Call ``callback`` after ``delay`` seconds of this process's clock."""
         handle = asyncio.TimerHandle(self.time() + delay, callback, args, self, context)
         if self.alive:
             seconds = max(delay, _SHORTEST_DELAY_SECONDS) if delay > 0 else delay
@@ -90,7 +77,6 @@ class Process(asyncio.BaseEventLoop):
         *args: *Ts,
         context: contextvars.Context | None = None,
     ) -> asyncio.TimerHandle:
-        """Call ``callback`` at a time of this process's clock."""
         return self.call_later(when - self.time(), callback, *args, context=context)
 
     def call_soon[*Ts](
@@ -242,7 +228,6 @@ class Process(asyncio.BaseEventLoop):
     async def create_connection(  # only the arguments that the peer client uses
         self, protocol_factory: Callable[[], Any], host: Any = None, port: Any = None, **_: Any
     ) -> tuple[Any, Any]:
-        """Connect to another member."""
         return await self._environment.dial(self, protocol_factory, host)
 
     async def subprocess_exec(
@@ -275,7 +260,6 @@ class Process(asyncio.BaseEventLoop):
 
 
 def _do_work[T](done: asyncio.Future[T], work: Callable[..., T], arguments: Sequence[Any]) -> None:
-    """Run a thread's job and set its result."""
     try:
         result = work(*arguments)
     except Exception as error:
@@ -296,11 +280,9 @@ class _Pipe(asyncio.Transport):
         self.on_end: Callable[[bytes], None] = lambda _written: None
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Keep the bytes for the program."""
         self._written.extend(data)
 
     def write_eof(self) -> None:
-        """End the program's input."""
         self.on_end(bytes(self._written))
 
     def is_closing(self) -> bool:
@@ -313,8 +295,6 @@ class _Pipe(asyncio.Transport):
 
 @final
 class Program(asyncio.SubprocessTransport):
-    """A program that the member started."""
-
     def __init__(self, process: Process, protocol: asyncio.SubprocessProtocol) -> None:
         super().__init__()
         self._protocol: Final = protocol
@@ -344,15 +324,12 @@ class Program(asyncio.SubprocessTransport):
         self._protocol.process_exited()
 
     def get_pid(self) -> int:
-        """Return a fixed process ID."""
         return 1
 
     def get_returncode(self) -> int | None:
-        """Return the exit code, or None while the program runs."""
         return self._code
 
     def get_pipe_transport(self, fd: int) -> asyncio.BaseTransport | None:
-        """Return the member's end of a pipe."""
         return self.pipe
 
     def is_closing(self) -> bool:

@@ -141,7 +141,6 @@ def _write_kvs(writer: PieceWriter, kvs: list[bytes]) -> int:
 
 
 def _one(view: Readable, r: RangeOp) -> bytes:
-    """Return the response to a range of a single key."""
     try:
         if r.count_only:  # without reading the value
             return encode([], view.range(r.key, b"", revision=r.revision, count_only=True).count, False)
@@ -194,7 +193,6 @@ class _Page:
             size += sum(map(len, kvs))
 
     def add(self, kvs: list[bytes]) -> None:
-        """Pass on the next key-values."""
         self._pass_on([without_value(kv) for kv in kvs] if self._keys_only else kvs)
 
     def _pass_on(self, kvs: list[bytes]) -> None:

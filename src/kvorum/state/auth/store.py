@@ -386,7 +386,6 @@ class AuthStore:
         return _ALL_KEYS if access.is_root else access.readable
 
     def has_role(self, name: str, role: str) -> bool:
-        """Return whether the user exists and has the role."""
         access = self._permissions_of(name)
         return access is not None and role in access.roles
 
@@ -410,7 +409,6 @@ class AuthStore:
         return errors.ERR_PERMISSION_DENIED() if access is None else access
 
     def refuses_read(self, identity: Identity, key: bytes, range_end: bytes = b"") -> EtcdError | None:
-        """Return why a user may not read a key or a range; None if the user may."""
         if not self.enabled:
             return None
         access = self._current_permissions(identity)
@@ -432,7 +430,6 @@ class AuthStore:
         return errors.ERR_PERMISSION_DENIED()
 
     def _covers(self, access: UserPermissions, kinds: tuple[int, int], key: bytes, range_end: bytes) -> bool:
-        """Return whether a user's permissions of these kinds cover a key or a range."""
         permitted = access.readable if kinds == _READ_KINDS else access.writable
         if not range_end:
             return permitted.has(key)

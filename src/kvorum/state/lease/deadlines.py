@@ -46,11 +46,9 @@ class Deadlines[Name: (int, bytes)]:
         return len(self._heap) + len(self._old)
 
     def get(self, name: Name) -> float | None:
-        """Return when an ID is due, None if it has no deadline."""
         return self._at.get(name)
 
     def set(self, name: Name, at: float) -> None:
-        """Set or replace the deadline of an ID."""
         queued = self._queued.get(name)
         self._at[name] = at
         if queued is None or at < queued[0]:
@@ -59,7 +57,6 @@ class Deadlines[Name: (int, bytes)]:
             self._clean()
 
     def remove(self, name: Name) -> None:
-        """Remove an ID's deadline, if it has one."""
         if self._at.pop(name, None) is not None:
             del self._queued[name]
             self._clean()

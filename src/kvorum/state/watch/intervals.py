@@ -110,7 +110,6 @@ def _height[T](node: _Node[T] | None) -> int:
 
 
 def _refresh[T](node: _Node[T]) -> None:
-    """Recalculate height and farthest end from the children."""
     left, right = node.left, node.right
     farthest = node.end
     height = 0
@@ -187,7 +186,6 @@ def _remove[T](node: _Node[T] | None, start: bytes, end: bytes) -> _Node[T] | No
 
 
 def _join[T](left: _Node[T] | None, right: _Node[T] | None) -> _Node[T] | None:
-    """Join the two subtrees of a removed node."""
     if left is None:
         return right
     if right is None:
