@@ -46,7 +46,7 @@ def navigation(index: str) -> str:
         entries = []
         for title, link in re.findall(r"^\| \[(.+?)\]\((.+?)\.md\)", section, re.MULTILINE):
             entries.append(f"{title} </{posixpath.normpath(f'docs/{link}')}>")
-            if link == "reference/interface":
+            if link == "reference/features":
                 entries.append("Python API </docs/python/index>")
         caption = section.partition("\n")[0]
         trees.append(fenced("{toctree}", "\n".join([":hidden:", f":caption: {caption}", "", *entries])))
