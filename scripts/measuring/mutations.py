@@ -1,4 +1,4 @@
-"""Plant bugs in a copy of the source, and count those that the tests find (docs/design/coverage.md).
+"""Plant bugs in a copy of the source, and count those that the tests find (docs/design/testing.md).
 
 - The sample is uniform over all mutations in the function bodies of ``raft/``, ``storage/``, ``state/`` and
   ``api/gate.py``. The operators are those of mutmut, and one that makes the condition of an ``if`` false.

@@ -310,7 +310,7 @@ class Member(Started):
     def set_failpoint(self, name: str, terms: str) -> None:
         """Set a failpoint of etcd, as in ``set_failpoint("raftBeforeSave", 'sleep("100ms")')``.
 
-        Names and terms are those of ``GOFAIL_FAILPOINTS`` (docs/design/failpoints.md).
+        Names and terms are those of ``GOFAIL_FAILPOINTS`` (docs/design/testing.md).
         Empty terms disable it.
 
         Raises:

@@ -150,7 +150,7 @@ def test_the_changelog_knows_this_version() -> None:
 def test_failpoint_actions_are_those_of_the_code() -> None:
     from kvorum.runtime import failpoint
 
-    table = page("docs/design/failpoints.md").partition("| action |")[2].partition("\n\n")[0]
+    table = page("docs/design/testing.md").partition("| action |")[2].partition("\n\n")[0]
     actions = re.findall(r"`(\w+(?:\(\w+\))?)`", table)
     assert len(actions) >= 5
     for action in actions:
