@@ -62,15 +62,18 @@ EVENTS = {
         pytest.param("hcc", "hcc", id="reads wait for their responses"),
     ],
 )
-def test_each_side_hears_the_other_after_at_most_two_intervals(events, sent):
+@pytest.mark.parametrize("election_ticks", [9, 10])
+def test_each_side_hears_the_other_after_at_most_two_intervals(events, sent, election_ticks):
     async def main():
         wire = Wire()
-        notices = CommitNotices(wire, asyncio.get_running_loop())
+        notices = CommitNotices(wire, asyncio.get_running_loop(), election_ticks)
         for event in events:
             if event == "+":
                 notices.acknowledged_by(2)
             else:
                 notices.send([EVENTS[event]])
-        assert wire == [EVENTS[event] for event in sent]
+        assert wire == [
+            EVENTS[event] for event in (sent if election_ticks == 10 else events.replace("+", ""))
+        ]
 
     run_with_idle_clock(main())

@@ -75,11 +75,11 @@ def _variant(name: str, words: str, *rows: Row) -> list[Row]:
     ]
 
 
-_IDLE: Final = Row("idle", "CPU time: an idle cluster", COST, "%", 0.6, _idle, is_passive=True)
-_WRITES: Final = _row("writes", 20, "CPU time: 20 writes a second", 0.75)
+_IDLE: Final = Row("idle", "CPU time: an idle cluster", COST, "%", 0.45, _idle, is_passive=True)
+_WRITES: Final = _row("writes", 20, "CPU time: 20 writes a second", 0.7)
 _ROWS: Final = (
     _IDLE,
-    Row("idle-resident", "Memory: an idle member", COST, "MiB", None, footprint.resident),
+    Row("idle-resident", "Memory: an idle member", COST, "MiB", 1.9, footprint.resident),
     Row("idle-heap", "Memory: an idle member, only the heap", COST, "MiB", None, footprint.heap),
     _row("probes", 15, "CPU time: 15 health probes a second"),
     _row("gets", 200, "CPU time: 200 gets a second", 0.6),
@@ -87,7 +87,7 @@ _ROWS: Final = (
     _WRITES,
     _row("writes", 20, "Latency: a write, at 20 a second"),
     _row("events", 20, "CPU time: 20 writes a second for 30 watchers", 0.85),
-    _row("writes", 200, "CPU time: 200 writes a second", 0.75),
+    _row("writes", 200, "CPU time: 200 writes a second", 0.65),
     _row("writes", 200, "Latency: a write, at 200 a second"),
 )
 """The loads that leave work for later come last."""

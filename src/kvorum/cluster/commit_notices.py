@@ -10,8 +10,8 @@ and watchers on the followers would wait for nothing.
 
 A periodic heartbeat is dropped if its follower was sent entries since the last one, and has acknowledged
 some, because both sides then know all that it would tell them. An idle follower responds only to every second
-heartbeat. So each side hears the other after at most two intervals, also if a disk stalls, while an election
-timeout has at least five.
+heartbeat. So each side hears the other after at most two intervals, also if a disk stalls. Nothing is dropped
+if the election timeout has fewer intervals than its default, because it then has no margin to spare.
 """
 
 from collections.abc import Sequence
@@ -28,6 +28,7 @@ COMMIT_NOTICE_AWAITED_SECONDS: Final = 0.5
 """How long after a forwarded proposal or read a follower gets commit notices without delay."""
 _BUSY_SECONDS: Final = COMMIT_NOTICE_SECONDS + 0.0005
 """``COMMIT_NOTICE_SECONDS`` on a clock that counts whole milliseconds."""
+_AMPLE_TICKS: Final = 10
 
 
 class MessageTransport(Protocol):
@@ -44,7 +45,10 @@ class CommitNotices:
     Invariant: while a notice is held, a timer is running that sends it.
     """
 
-    def __init__(self, transport: MessageTransport, timers: Timers) -> None:
+    def __init__(
+        self, transport: MessageTransport, timers: Timers, election_ticks: int = _AMPLE_TICKS
+    ) -> None:
+        self._drops_heartbeats: Final = election_ticks >= _AMPLE_TICKS
         self._transport: Final = transport
         self._timers: Final = timers
         self._held: Final[dict[int, Message]] = {}
@@ -74,21 +78,22 @@ class CommitNotices:
                 now = self._clock() if now == -inf else now
                 if self._holds(message, now):
                     continue
-            elif message.type == MSG_HEARTBEAT and not message.context:  # reads wait for one with a context
-                if self._appended.pop(message.to, False):
-                    continue
-            elif message.type == MSG_HEARTBEAT_RESP and not message.context:
-                self._has_just_responded = not self._has_just_responded
-                if not self._has_just_responded:
-                    continue
-            else:
-                self._has_just_responded = False
+            elif self._drops_heartbeats and self._is_needless(message):
+                continue
             at_once.append(message)
         if at_once:
             self._transport.send(at_once)
         if self._held and not self._timer_runs:
             self._timer_runs = True
             self._timers.call_later(COMMIT_NOTICE_SECONDS, self._flush)
+
+    def _is_needless(self, message: Message) -> bool:
+        """Return whether a heartbeat or its response is dropped. Reads wait for those with a context."""
+        if message.type == MSG_HEARTBEAT:
+            return not message.context and self._appended.pop(message.to, False)
+        is_idle_response = message.type == MSG_HEARTBEAT_RESP and not message.context
+        self._has_just_responded = is_idle_response and not self._has_just_responded
+        return is_idle_response and not self._has_just_responded
 
     def _holds(self, append: Message, now: float) -> bool:
         """Return whether an append is held. It replaces the one that was held for its follower."""

@@ -81,7 +81,7 @@ class MemberTransport:
             gate=parts.peer_gate,
             refusals=refusals,
         )
-        self.notices: Final = CommitNotices(self.connections, loop)
+        self.notices: Final = CommitNotices(self.connections, loop, config.election_ticks)
         """The transport of the Ready loop."""
         self.callbacks.notices = self.notices
         self.callbacks.applies_v2 = self.connections.applies_v2
