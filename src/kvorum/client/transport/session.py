@@ -245,15 +245,9 @@ class ClientSession:
         repeatable: bool = False,
         endpoint: str | None = None,
     ) -> R:
-        """Make a call with a single response.
+        """Make a call with a single response. The last three arguments are those of ``MemberPool.unary``.
 
-        Args:
-            method: ``KV/Range`` and the like. The package is ``etcdserverpb`` unless another is given.
-            request: The request message.
-            response: The class of the response.
-            timeout_seconds: The longest time, or None for no limit.
-            repeatable: Whether the members may execute the call twice.
-            endpoint: The member to call, or None for any.
+        ``method`` is ``KV/Range`` or the like. The package is ``etcdserverpb`` unless another is given.
 
         Raises:
             EtcdError: The call was refused, or no member has answered in time.

@@ -62,7 +62,7 @@ def import_database(
     target: str,
     position: SnapshotPosition | None,
     v2: bytes | CommittedReader,
-    count: Callable[[int], None] | None = None,
+    count: Callable[[int], None] = lambda _: None,
 ) -> ImportResult:
     """Create the database ``target`` from the bbolt file ``source``.
 
@@ -84,7 +84,7 @@ def import_database(
         if position is not None and found.index > position.index:
             raise SchemaError(f"{source} is at index {found.index}, its message at {position.index}")
         tables = read_v2(reader) if position is None and v2 == b"" else {}
-        tables |= {name: from_etcd(name, _counted(reader.records(name), count)) for name in BUCKETS}
+        tables |= {name: from_etcd(name, _counting(reader.records(name), count)) for name in BUCKETS}
         written = write_database(target, reader.size_bytes, tables.items(), position, v2)
         return replace(written, unknown_buckets=tuple(name for name in reader.buckets if name not in tables))
 
@@ -115,13 +115,6 @@ def write_database(
         writer.abandon()
         raise
     return ImportResult(count, (), time.perf_counter() - started)
-
-
-def _counted(
-    records: Iterable[tuple[bytes, bytes]], count: Callable[[int], None] | None
-) -> Iterable[tuple[bytes, bytes]]:
-    """Return the records, and call ``count`` with their sizes if there is one."""
-    return records if count is None else _counting(records, count)
 
 
 def _counting(

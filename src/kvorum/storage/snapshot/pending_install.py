@@ -23,6 +23,7 @@ are named ``<index>.snap.db``.
 import os
 import re
 import shutil
+from pathlib import Path
 from typing import Final
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
@@ -72,7 +73,7 @@ def finish_install(directory: str, database: str, snapshot_index: int) -> bool:
     """
     remove_semaphores(directory)
     # A process that still holds the old lock file (an export that outlived its member) must not matter.
-    _remove(lock_path(database))
+    Path(lock_path(database)).unlink(missing_ok=True)
     interrupted = awaits_install(database, snapshot_index)
     if interrupted:
         path = received_path(directory, snapshot_index)
@@ -118,12 +119,5 @@ def remove_orphans(directory: str) -> list[str]:
         if os.path.isdir(path):
             shutil.rmtree(path)
         else:
-            _remove(path)
+            Path(path).unlink(missing_ok=True)
     return gone
-
-
-def _remove(path: str) -> None:
-    try:
-        os.unlink(path)
-    except FileNotFoundError:
-        pass

@@ -8,6 +8,7 @@ libraries, ``parse`` refuses the words that a command would ignore.
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
+from itertools import islice
 from typing import Any, Final, final
 
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, MIN_INT64, quote
@@ -84,7 +85,7 @@ def find_command(
         elif word.startswith("-") and len(word) > 1:
             rest.append(word)
             if takes_next(word, node):
-                rest += [next_word for next_word in [next(waiting, None)] if next_word is not None]
+                rest += islice(waiting, 1)
         elif node.commands:
             child = _child(node, word)
             # If the word is the value of a mistyped flag, a command follows, and ``parse`` names the flag.

@@ -9,7 +9,6 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from types import TracebackType
 from typing import Final, TextIO, final
 
 _FIRST_SECONDS: Final = 0.3
@@ -76,9 +75,7 @@ class ProgressLine:
             self._drawing.start()
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._ended.set()
         if self._drawing.ident is not None:
             self._drawing.join()

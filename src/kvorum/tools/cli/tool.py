@@ -22,7 +22,7 @@ from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import coloured, harmless_text
 lazy from kvorum.tools.cli.help import help_of
 
-type Options = Callable[[], list[Flag]]
+type Options = Callable[[], Sequence[Flag]]
 
 
 class Command(NamedTuple):

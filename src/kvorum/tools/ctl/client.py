@@ -6,7 +6,8 @@ Like etcd's client, it tries all endpoints until one connects, and gives each ca
 
 import asyncio
 import time
-from collections.abc import Coroutine, Iterator
+from collections.abc import AsyncIterator, Coroutine, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, final
 
@@ -163,16 +164,20 @@ class Client:
         """Return the result of a coroutine that makes calls. Raises CallError."""
         return _run(self._portal, coroutine)
 
+    def iterate[T](self, items: AsyncIterator[T]) -> Iterator[T]:
+        """Yield the items of an iterator that makes calls. Raises CallError."""
+
+        async def following() -> T:
+            return await anext(items)
+
+        with suppress(StopAsyncIteration):
+            while True:
+                yield self.run(following())
+
     def call[R: Message](
         self, method: str, request: Message, response: type[R], endpoint: str | None = None
     ) -> R:
-        """Make a unary call.
-
-        Args:
-            method: ``KV/Range`` and the like. The package is ``etcdserverpb`` unless another is given.
-            request: The request message.
-            response: The class of the response.
-            endpoint: The endpoint to call, or None for the first reachable one.
+        """Make a unary call such as ``KV/Range``, at ``endpoint`` or at the first reachable one.
 
         Raises:
             CallError: The call was refused, or no endpoint was reachable in time.
@@ -296,7 +301,7 @@ def _call_error(error: EtcdError) -> CallError:
 
 
 def tls_of(settings: Settings) -> Tls | None:
-    """Return the settings for a member's HTTP endpoints, or None without flags for TLS."""
+    """Return the certificates and the server's name, or None without flags for TLS."""
     verify = not settings.insecure_skip_tls_verify
     tls = Tls(settings.cacert, settings.cert, settings.key, settings.server_name, verify)
     return tls if settings.wants_tls else None
@@ -304,7 +309,7 @@ def tls_of(settings: Settings) -> Tls | None:
 
 def _tls_context(settings: Settings, addresses: tuple[Address, ...]) -> Any:
     """Return the context for connections with TLS, or None if no endpoint uses it. Raises CtlError."""
-    if not settings.wants_tls and not settings.insecure_skip_tls_verify:
+    if not settings.wants_tls:
         return context_of(None, addresses)
     if bool(settings.cert) != bool(settings.key):
         problem = f"[key: {settings.key}, cert: {settings.cert}]"
@@ -313,8 +318,7 @@ def _tls_context(settings: Settings, addresses: tuple[Address, ...]) -> Any:
         for path in (settings.cacert, settings.key, settings.cert):
             if path:
                 check_readable(path)
-        verify = not settings.insecure_skip_tls_verify
-        return context_of(Tls(settings.cacert, settings.cert, settings.key, verify=verify), addresses)
+        return context_of(tls_of(settings), addresses)
     except OSError as error:
         problem = error.strerror or str(error)
         problem = f"open {error.filename}: {problem.lower()}" if error.filename else problem

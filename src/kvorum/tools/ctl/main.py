@@ -12,7 +12,7 @@ from kvorum.tools.cli.tool import Command, Tool, say
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.examples import DETAILS, EXAMPLES
 from kvorum.tools.ctl.session import Session
-from kvorum.tools.ctl.settings import GLOBAL_NAMES, NAMES, Settings, global_options, settings_of
+from kvorum.tools.ctl.settings import GLOBAL_FLAGS, GLOBAL_NAMES, NAMES, Settings, settings_of
 from kvorum.tools.ctl.streams import StandardStreams
 from kvorum.tools.ctl.table import COMMANDS, GROUPS
 lazy from kvorum.config.client_dir import folder_variables
@@ -29,7 +29,7 @@ _NAMES_OF_STDIN: Final = ("/dev/stdin", "/dev/fd/0", "/proc/self/fd/0")
 
 def _prepare(line: ParsedCommand) -> None:
     if line.path != ["version"]:
-        add_environment(line, global_options(), os.environ, _logger)
+        add_environment(line, GLOBAL_FLAGS, os.environ, _logger)
 
 
 def _logger() -> Logger:
@@ -64,7 +64,7 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int 
 
 def _folder_values(folder: str, given: frozenset[str]) -> dict[str, Any]:
     """Return the values of the global flags that ``--client-dir`` adds to the given ones."""
-    options = {f"ETCDCTL_{option.key.upper()}": option for option in global_options()}
+    options = {f"ETCDCTL_{option.key.upper()}": option for option in GLOBAL_FLAGS}
     try:
         found = folder_variables(folder, [name for name in options if options[name].key in given])
     except ValueError as error:
@@ -87,7 +87,7 @@ TOOL: Final = Tool(
     help="A client for etcd and Kvorum clusters.",
     groups=GROUPS,
     commands=COMMANDS,
-    options=global_options,
+    options=lambda: GLOBAL_FLAGS,
     call=_call,
     prepare=_prepare,
     examples=EXAMPLES,

@@ -135,7 +135,7 @@ class FieldsPrinter(Printer):
     def field(self, name: str, value: object) -> None:
         """Print a field. Text and bytes are quoted."""
         if isinstance(value, bool):
-            text = "true" if value else "false"
+            text = _true(value)
         else:
             text = quote(value) if isinstance(value, (str, bytes)) else str(value)
         self.raw(name, text)
@@ -258,7 +258,6 @@ class JsonPrinter(Printer):
             self._json(response_format.plain(response))
 
     def members(self, response: pb.MemberListResponse) -> None:
-        """Print the whole response."""
         self.answer(response)
 
     def events(self, response: pb.WatchResponse) -> None:
@@ -266,7 +265,6 @@ class JsonPrinter(Printer):
         self._json(response_format.plain_events(response))
 
     def health(self, healths: Sequence[Health]) -> None:
-        """Print a list of endpoints."""
         form = [
             {"endpoint": item.endpoint, "health": item.healthy, "took": item.took}
             | ({"error": item.error} if item.error else {})
@@ -275,11 +273,9 @@ class JsonPrinter(Printer):
         self._list(form)
 
     def statuses(self, statuses: Statuses) -> None:
-        """Print a list of endpoints."""
         self._list([{"Endpoint": name, "Status": to_plain(status)} for name, status in statuses])
 
     def hashes(self, hashes: Hashes) -> None:
-        """Print a list of endpoints."""
         self._list([{"Endpoint": name, "HashKV": to_plain(answer)} for name, answer in hashes])
 
     def _list(self, items: list[dict[str, Any]]) -> None:
@@ -302,12 +298,10 @@ class ProtobufPrinter(Printer):
         self.writer.out(response.SerializeToString())
 
     def members(self, response: pb.MemberListResponse) -> None:
-        """Print the whole response."""
         self.answer(response)
 
     def events(self, response: pb.WatchResponse) -> None:
-        kept = pb.WatchResponse(header=response.header, events=response.events)
-        self.answer(kept)
+        self.answer(pb.WatchResponse(header=response.header, events=response.events))
 
 
 @final
@@ -357,12 +351,7 @@ def printer_of(name: str, writer: StandardStreams, *, hexadecimal: bool) -> Prin
 
 def operations(response: pb.TxnResponse) -> list[Message]:
     """Return the responses to a transaction's operations."""
-    parts: list[Message] = []
-    for item in response.responses:
-        which = item.WhichOneof("response")
-        if which is not None:
-            parts.append(getattr(item, which))
-    return parts
+    return [getattr(item, which) for item in response.responses if (which := item.WhichOneof("response"))]
 
 
 _HEALTH_HEADER: Final = ("endpoint", "health", "took", "error")

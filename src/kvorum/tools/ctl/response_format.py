@@ -19,11 +19,16 @@ from kvorum.base.golang import quote
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission
 
-WITHOUT_FIELDS: Final = (
+_MEMBER_CHANGES: Final = (
     pb.MemberAddResponse,
     pb.MemberRemoveResponse,
     pb.MemberUpdateResponse,
     pb.MemberPromoteResponse,
+)
+OF_MEMBERS: Final = (*_MEMBER_CHANGES, pb.MemberListResponse)
+
+WITHOUT_FIELDS: Final = (
+    *_MEMBER_CHANGES,
     pb.MoveLeaderResponse,
     pb.DowngradeResponse,
     pb.AuthUserGetResponse,
@@ -39,14 +44,6 @@ HEADER_ONLY: Final = (
     pb.LeaseLeasesResponse,
 )
 """Responses that Go's client converts to structs, which keep the header."""
-
-OF_MEMBERS: Final = (
-    pb.MemberAddResponse,
-    pb.MemberRemoveResponse,
-    pb.MemberUpdateResponse,
-    pb.MemberPromoteResponse,
-    pb.MemberListResponse,
-)
 
 _ALREADY_EXPIRED: Final = -1
 

@@ -16,10 +16,6 @@ NAMES: Final = ("kvorumctl", "etcdctl")
 """The names of the program."""
 _DEFAULT_ENDPOINTS: Final = re.compile(r"((https?://)?(127\.0\.0\.1|localhost):2379/?,?)*")
 
-_TWO_SECONDS: Final = Duration(2 * SECOND)
-_FIVE_SECONDS: Final = Duration(5 * SECOND)
-_SIX_SECONDS: Final = Duration(6 * SECOND)
-
 
 class Settings(NamedTuple):
     """Endpoints, timeouts, TLS files, user and output format."""
@@ -28,10 +24,10 @@ class Settings(NamedTuple):
     write_out: str = "simple"
     hex: bool = False
     debug: bool = False
-    dial_timeout: Duration = _TWO_SECONDS
-    command_timeout: Duration = _FIVE_SECONDS
-    keepalive_time: Duration = _TWO_SECONDS
-    keepalive_timeout: Duration = _SIX_SECONDS
+    dial_timeout: Duration = Duration(2 * SECOND)
+    command_timeout: Duration = Duration(5 * SECOND)
+    keepalive_time: Duration = Duration(2 * SECOND)
+    keepalive_timeout: Duration = Duration(6 * SECOND)
     insecure_transport: bool = True
     insecure_skip_tls_verify: bool = False
     cert: str = ""
@@ -56,43 +52,35 @@ class Settings(NamedTuple):
         return bool(has_flags) or not self.insecure_transport
 
 
-def global_options() -> list[Flag]:
-    """Return new options for etcdctl's global flags."""
-    return [
-        Flag("endpoints", LIST, "", "comma-separated gRPC endpoints  [127.0.0.1:2379]"),
-        Flag("client-dir", STRING, "", "folder whose client.env has defaults for these flags (Kvorum only)"),
-        Flag("debug", BOOL, "false", "print the flags in use"),
-        Flag("write-out", STRING, "simple", "output: fields, json, protobuf, simple or table", short="w"),
-        Flag("hex", BOOL, "false", "print byte strings in hexadecimal"),
-        Flag("dial-timeout", DURATION, "2s", "connection timeout"),
-        Flag("command-timeout", DURATION, "5s", "timeout of commands that are not long-running"),
-        Flag("keepalive-time", DURATION, "2s", "time between pings"),
-        Flag("keepalive-timeout", DURATION, "6s", "timeout for the response to a ping"),
-        Flag("max-request-bytes", INT, "0", "largest request to send; 0 is the server's limit"),
-        Flag("max-recv-bytes", INT, "0", "largest response to accept; 0 is no limit"),
-        Flag("insecure-transport", BOOL, "true", "connect without TLS unless certificates are given"),
-        Flag("insecure-discovery", BOOL, "true", "accept endpoints without TLS from SRV records"),
-        Flag("insecure-skip-tls-verify", BOOL, "false", "accept any server certificate"),
-        Flag("cert", STRING, "", "TLS client certificate"),
-        Flag("key", STRING, "", "private key for --cert"),
-        Flag("cacert", STRING, "", "CA certificates that verify the server"),
-        Flag("user", STRING, "", "name[:password]"),
-        Flag("password", STRING, "", "password of --user"),
-        Flag("auth-jwt-token", STRING, "", "token to use instead of --user and --password"),
-        Flag("discovery-srv", STRING, "", "domain whose SRV records name the endpoints", short="d"),
-        Flag("discovery-srv-name", STRING, "", "suffix of the SRV service's name"),
-    ]
-
-
-GLOBAL_NAMES: Final = frozenset(item.key for item in global_options())
+GLOBAL_FLAGS: Final = [
+    Flag("endpoints", LIST, "", "comma-separated gRPC endpoints  [127.0.0.1:2379]"),
+    Flag("client-dir", STRING, "", "folder whose client.env has defaults for these flags (Kvorum only)"),
+    Flag("debug", BOOL, "false", "print the flags in use"),
+    Flag("write-out", STRING, "simple", "output: fields, json, protobuf, simple or table", short="w"),
+    Flag("hex", BOOL, "false", "print byte strings in hexadecimal"),
+    Flag("dial-timeout", DURATION, "2s", "connection timeout"),
+    Flag("command-timeout", DURATION, "5s", "timeout of commands that are not long-running"),
+    Flag("keepalive-time", DURATION, "2s", "time between pings"),
+    Flag("keepalive-timeout", DURATION, "6s", "timeout for the response to a ping"),
+    Flag("max-request-bytes", INT, "0", "largest request to send; 0 is the server's limit"),
+    Flag("max-recv-bytes", INT, "0", "largest response to accept; 0 is no limit"),
+    Flag("insecure-transport", BOOL, "true", "connect without TLS unless certificates are given"),
+    Flag("insecure-discovery", BOOL, "true", "accept endpoints without TLS from SRV records"),
+    Flag("insecure-skip-tls-verify", BOOL, "false", "accept any server certificate"),
+    Flag("cert", STRING, "", "TLS client certificate"),
+    Flag("key", STRING, "", "private key for --cert"),
+    Flag("cacert", STRING, "", "CA certificates that verify the server"),
+    Flag("user", STRING, "", "name[:password]"),
+    Flag("password", STRING, "", "password of --user"),
+    Flag("auth-jwt-token", STRING, "", "token to use instead of --user and --password"),
+    Flag("discovery-srv", STRING, "", "domain whose SRV records name the endpoints", short="d"),
+    Flag("discovery-srv-name", STRING, "", "suffix of the SRV service's name"),
+]
+GLOBAL_NAMES: Final = frozenset(item.key for item in GLOBAL_FLAGS)
 
 
 def settings_of(params: Mapping[str, Any], given: frozenset[str]) -> Settings:
     """Return the settings for the parsed global flags. ``user`` may still include the password.
-
-    Args:
-        params: The values of the flags.
-        given: Names of the flags that were given.
 
     Raises:
         CtlError: A flag is not supported, or its value is empty.

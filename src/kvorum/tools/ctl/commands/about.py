@@ -6,7 +6,7 @@ from kvorum import ETCD_VERSION, __version__
 from kvorum.tools.cli.completion import script
 from kvorum.tools.cli.tool import program_name
 from kvorum.tools.ctl.session import Session
-from kvorum.tools.ctl.settings import NAMES, global_options
+from kvorum.tools.ctl.settings import GLOBAL_FLAGS, NAMES
 lazy from kvorum.tools.cli.help import flags_help
 lazy from kvorum.tools.ctl.commands.keys import Params, Words
 
@@ -18,7 +18,7 @@ def run_version(session: Session, words: Words, params: Params) -> None:
 
 
 def run_options(session: Session, words: Words, params: Params) -> None:
-    print(f"The following options can be passed to any command:\n\n{flags_help(global_options())}", end="")
+    print(f"The following options can be passed to any command:\n\n{flags_help(GLOBAL_FLAGS)}", end="")
 
 
 def run_completion(session: Session, words: Words, params: Params) -> None:

@@ -31,14 +31,10 @@ lazy from kvorum.tools.utl.cert.create import client_folder, write_files
 _LIFETIME: Final = timedelta(days=365)
 _PASSWORD: Final = "ETCDCTL_PASSWORD"  # noqa: S105 - the name of a variable
 
-
-def add_options() -> list[Flag]:
-    return [
-        Flag("json-gateway", BOOL, "false", "identify the user by a password, as the JSON gateway requires"),
-        Flag(
-            "certs-dir", STRING, ".", "the directory with ca.crt and ca.key, in which the folder is created"
-        ),
-    ]
+ADD_FLAGS: Final = [
+    Flag("json-gateway", BOOL, "false", "identify the user by a password, as the JSON gateway requires"),
+    Flag("certs-dir", STRING, ".", "the directory with ca.crt and ca.key, in which the folder is created"),
+]
 
 
 def run_add(session: Session, words: Words, params: Params) -> None:

@@ -53,15 +53,7 @@ _DEVIATION_SECONDS: Final = 0.1
 _MEMORY: Final = "process_resident_memory_bytes"
 
 
-def perf_options() -> list[Flag]:
-    return _options("/etcdctl-check-perf/")
-
-
-def datascale_options() -> list[Flag]:
-    return _options("/etcdctl-check-datascale/")
-
-
-def _options(prefix: str) -> list[Flag]:
+def flags(prefix: str) -> list[Flag]:
     return [
         Flag("load", STRING, "s", "s(mall), m(edium), l(arge) or xl (xLarge)"),
         Flag("prefix", STRING, prefix, "prefix of the keys to write"),
@@ -125,7 +117,7 @@ def _begin(session: Session, params: Params) -> tuple[Load, bytes]:
         raise CtlError(EXIT_BAD_FEATURE, f"unknown load option {name}")
     key = os.fsencode(prefix)
     request = pb.RangeRequest(key=key, range_end=prefix_end(key) or b"\0", limit=1)
-    if session.call("KV/Range", request, pb.RangeResponse).kvs:
+    if session.range(request).kvs:
         problem = f"prefix {quote(prefix)} has keys. Delete with 'etcdctl del --prefix {prefix}' first"
         raise CtlError(EXIT_INVALID_INPUT, problem)
     return load, key

@@ -25,13 +25,9 @@ _ALARMS: Final = {pb.NOSPACE: "NOSPACE ", pb.CORRUPT: "CORRUPT "}
 _AT_ONCE: Final = 16
 
 
-def endpoint_options() -> list[Flag]:
-    """Return the flags that all ``endpoint`` commands have."""
-    return [Flag("cluster", BOOL, "false", "ask every member of the cluster")]
-
-
-def hashkv_options() -> list[Flag]:
-    return [*endpoint_options(), Flag("rev", INT, "0", "hash up to this revision")]
+ENDPOINT_FLAGS: Final = [Flag("cluster", BOOL, "false", "ask every member of the cluster")]
+"""The flags that all ``endpoint`` commands have."""
+HASHKV_FLAGS: Final = [*ENDPOINT_FLAGS, Flag("rev", INT, "0", "hash up to this revision")]
 
 
 def cluster_endpoints(session: Session, params: Params) -> Sequence[str]:
@@ -135,7 +131,6 @@ def run_status(session: Session, words: Words, params: Params) -> None:
 
 
 def run_hashkv(session: Session, words: Words, params: Params) -> None:
-    """Print the hash of each endpoint's keys."""
     hashes, failure = [], ""
     request = pb.HashKVRequest(revision=params["rev"])
     for endpoint in _inspected(session, params):

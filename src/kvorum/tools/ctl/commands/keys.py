@@ -44,11 +44,50 @@ _RANGE_WARNING: Final = (
 )
 _RANGE_WARNING_SECONDS: Final = 2
 _PUT_ARGUMENTS: Final = "put command needs 1 argument and input from stdin or 2 arguments"
+CONSISTENCY: Final = Flag("consistency", STRING, "l", "l: linearizable, s: serializable")
+GET_FLAGS: Final = [
+    CONSISTENCY,
+    Flag("order", STRING, "", "ASCEND or DESCEND"),
+    Flag("sort-by", STRING, "", "CREATE, KEY, MODIFY, VALUE or VERSION"),
+    Flag("limit", INT, "0", "maximum number of keys"),
+    Flag("prefix", BOOL, "false", "get all keys with this prefix"),
+    Flag("from-key", BOOL, "false", "get this key and all after it"),
+    Flag("rev", INT, "0", "get the keys at this revision"),
+    Flag("keys-only", BOOL, "false", "omit the values"),
+    Flag("count-only", BOOL, "false", "get the number of keys (with -w fields)"),
+    Flag("print-value-only", BOOL, "false", "omit the keys (with -w simple)"),
+    Flag("min-create-rev", INT, "0", "omit keys created before this revision"),
+    Flag("max-create-rev", INT, "0", "omit keys created after this revision"),
+    Flag("min-mod-rev", INT, "0", "omit keys last changed before this revision"),
+    Flag("max-mod-rev", INT, "0", "omit keys last changed after this revision"),
+    Flag("stream", BOOL, "false", "get the keys in parts, which suits many or large ones"),
+]
+PUT_FLAGS: Final = [
+    Flag("lease", STRING, "0", "lease to attach, in hexadecimal"),
+    Flag("prev-kv", BOOL, "false", "print the previous key-value"),
+    Flag("ignore-value", BOOL, "false", "keep the value"),
+    Flag("ignore-lease", BOOL, "false", "keep the lease"),
+]
+DEL_FLAGS: Final = [
+    Flag("prefix", BOOL, "false", "delete all keys with this prefix"),
+    Flag("prev-kv", BOOL, "false", "print the deleted key-values"),
+    Flag("from-key", BOOL, "false", "delete this key and all after it"),
+    Flag("range", BOOL, "false", "delete the keys up to RANGE_END at once, not after two seconds"),
+]
+COMPACTION_FLAGS: Final = [
+    Flag("physical", BOOL, "false", "wait until the old revisions are deleted from disk")
+]
 
 
-def consistency_option() -> Flag:
-    """Return the flag ``--consistency``."""
-    return Flag("consistency", STRING, "l", "l: linearizable, s: serializable")
+def text_of(word: bytes) -> str:
+    return word.decode("utf-8", "surrogateescape")
+
+
+def texts_of(words: Words, count: int, problem: str) -> list[str]:
+    """Return the words as text. Raises CtlError unless there are ``count``."""
+    if len(words) != count:
+        raise CtlError(EXIT_BAD_ARGUMENTS, problem)
+    return [text_of(word) for word in words]
 
 
 def is_serializable(params: Params) -> bool:
@@ -56,48 +95,6 @@ def is_serializable(params: Params) -> bool:
     if params["consistency"] not in ("l", "s"):
         raise CtlError(EXIT_BAD_FEATURE, f"unknown consistency flag {quote(params['consistency'])}")
     return bool(params["consistency"] == "s")
-
-
-def get_options() -> list[Flag]:
-    return [
-        consistency_option(),
-        Flag("order", STRING, "", "ASCEND or DESCEND"),
-        Flag("sort-by", STRING, "", "CREATE, KEY, MODIFY, VALUE or VERSION"),
-        Flag("limit", INT, "0", "maximum number of keys"),
-        Flag("prefix", BOOL, "false", "get all keys with this prefix"),
-        Flag("from-key", BOOL, "false", "get this key and all after it"),
-        Flag("rev", INT, "0", "get the keys at this revision"),
-        Flag("keys-only", BOOL, "false", "omit the values"),
-        Flag("count-only", BOOL, "false", "get the number of keys (with -w fields)"),
-        Flag("print-value-only", BOOL, "false", "omit the keys (with -w simple)"),
-        Flag("min-create-rev", INT, "0", "omit keys created before this revision"),
-        Flag("max-create-rev", INT, "0", "omit keys created after this revision"),
-        Flag("min-mod-rev", INT, "0", "omit keys last changed before this revision"),
-        Flag("max-mod-rev", INT, "0", "omit keys last changed after this revision"),
-        Flag("stream", BOOL, "false", "get the keys in parts, which suits many or large ones"),
-    ]
-
-
-def put_options() -> list[Flag]:
-    return [
-        Flag("lease", STRING, "0", "lease to attach, in hexadecimal"),
-        Flag("prev-kv", BOOL, "false", "print the previous key-value"),
-        Flag("ignore-value", BOOL, "false", "keep the value"),
-        Flag("ignore-lease", BOOL, "false", "keep the lease"),
-    ]
-
-
-def del_options() -> list[Flag]:
-    return [
-        Flag("prefix", BOOL, "false", "delete all keys with this prefix"),
-        Flag("prev-kv", BOOL, "false", "print the deleted key-values"),
-        Flag("from-key", BOOL, "false", "delete this key and all after it"),
-        Flag("range", BOOL, "false", "delete the keys up to RANGE_END at once, not after two seconds"),
-    ]
-
-
-def compaction_options() -> list[Flag]:
-    return [Flag("physical", BOOL, "false", "wait until the old revisions are deleted from disk")]
 
 
 def key_range(words: Words, params: Params) -> tuple[bytes, bytes]:
@@ -217,12 +214,12 @@ def put_request(words: Words, params: Params, read_value: ReadValue) -> pb.PutRe
     )
 
 
-def parse_lease(text: str) -> int:
+def parse_lease(text: str, what: str = "lease ID") -> int:
     """Parse a lease ID in hexadecimal. Raises CtlError."""
     try:
         return parse_number(text, 16)
     except ValueError as error:
-        raise CtlError(EXIT_BAD_ARGUMENTS, f"bad lease ID ({error}), expecting ID in Hex") from None
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"bad {what} ({error}), expecting ID in Hex") from None
 
 
 def delete_request(words: Words, params: Params) -> pb.DeleteRangeRequest:
@@ -246,7 +243,7 @@ def run_get(session: Session, words: Words, params: Params) -> None:
         for part in session.stream("KV/RangeStream", request, pb.RangeStreamResponse):
             response.MergeFrom(part.range_response)
     else:
-        response = session.call("KV/Range", request, pb.RangeResponse)
+        response = session.range(request)
     printer = session.printer
     if params["count_only"] and printer.format != "fields":
         raise CtlError(EXIT_BAD_ARGUMENTS, "--count-only is only for `--write-out=fields`")
@@ -268,10 +265,9 @@ def run_del(session: Session, words: Words, params: Params) -> None:
 
 
 def run_compaction(session: Session, words: Words, params: Params) -> None:
-    if len(words) != 1:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "compaction command needs 1 argument")
+    (text,) = texts_of(words, 1, "compaction command needs 1 argument")
     try:
-        revision = parse_number(words[0].decode("utf-8", "surrogateescape"), 10)
+        revision = parse_number(text, 10)
     except ValueError as error:
         raise CtlError(EXIT_ERROR, str(error)) from None
     request = pb.CompactionRequest(revision=revision, physical=params["physical"])

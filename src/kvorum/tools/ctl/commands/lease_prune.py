@@ -24,13 +24,11 @@ _WARNING: Final = (
     "A client that attaches a key to one of them right now loses that key, so stop that client first."
 )
 
-
-def options() -> list[Flag]:
-    return [
-        Flag("include-recent", BOOL, "false", "also revoke leases that a live client may still be renewing"),
-        Flag("min-ttl", DURATION, f"{MIN_TTL_MINUTES}m", "keep leases that expire sooner"),
-        Flag("yes", BOOL, "false", "revoke the leases without confirmation", short="y"),
-    ]
+FLAGS: Final = [
+    Flag("include-recent", BOOL, "false", "also revoke leases that a live client may still be renewing"),
+    Flag("min-ttl", DURATION, f"{MIN_TTL_MINUTES}m", "keep leases that expire sooner"),
+    Flag("yes", BOOL, "false", "revoke the leases without confirmation", short="y"),
+]
 
 
 def run_prune(session: Session, words: Words, params: Params) -> None:

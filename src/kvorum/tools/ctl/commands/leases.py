@@ -14,10 +14,9 @@ from kvorum.client.transport.ends import may_resume
 from kvorum.config.flags import BOOL, Flag
 from kvorum.errors import ERR_LEASE_NOT_FOUND, ERR_NO_LEADER
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.tools.cli.arguments import parse_number
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, EXIT_ERROR, CtlError
 from kvorum.tools.ctl import response_format
-from kvorum.tools.ctl.commands.keys import Params, Words
+from kvorum.tools.ctl.commands.keys import Params, Words, parse_lease, texts_of
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
 
@@ -26,19 +25,12 @@ _LEADER_SECONDS: Final = 7.0
 _RETRY_SECONDS: Final = 0.2
 _NO_WORKING_LEADER: Final = (ERR_NO_LEADER.message, "not a primary lessor")
 
-
-def time_to_live_options() -> list[Flag]:
-    return [Flag("keys", BOOL, "false", "print the keys of the lease")]
-
-
-def keep_alive_options() -> list[Flag]:
-    return [Flag("once", BOOL, "false", "renew the lease only once")]
+TIME_TO_LIVE_FLAGS: Final = [Flag("keys", BOOL, "false", "print the keys of the lease")]
+KEEP_ALIVE_FLAGS: Final = [Flag("once", BOOL, "false", "renew the lease only once")]
 
 
 def run_grant(session: Session, words: Words, params: Params) -> None:
-    if len(words) != 1:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "lease grant command needs TTL argument")
-    text = words[0].decode("utf-8", "surrogateescape")
+    (text,) = texts_of(words, 1, "lease grant command needs TTL argument")
     try:
         ttl = parse_int(text)
     except (GoSyntaxError, GoRangeError) as error:
@@ -54,10 +46,7 @@ def run_grant(session: Session, words: Words, params: Params) -> None:
 
 
 def run_revoke(session: Session, words: Words, params: Params) -> None:
-    """Revoke a lease, which deletes its keys."""
-    if len(words) != 1:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "lease revoke command needs 1 argument")
-    number = _lease(words[0])
+    number = _lease(words, "lease revoke command needs 1 argument")
     try:
         response = session.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=number), pb.LeaseRevokeResponse)
     except CallError as error:
@@ -66,9 +55,8 @@ def run_revoke(session: Session, words: Words, params: Params) -> None:
 
 
 def run_time_to_live(session: Session, words: Words, params: Params) -> None:
-    if len(words) != 1:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "lease timetolive command needs lease ID as argument")
-    request = pb.LeaseTimeToLiveRequest(ID=_lease(words[0]), keys=params["keys"])
+    number = _lease(words, "lease timetolive command needs lease ID as argument")
+    request = pb.LeaseTimeToLiveRequest(ID=number, keys=params["keys"])
     try:
         response = session.call("Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
     except CallError as error:
@@ -86,9 +74,7 @@ def run_list(session: Session, words: Words, params: Params) -> None:
 
 def run_keep_alive(session: Session, words: Words, params: Params) -> None:
     """Renew a lease once, or until it is gone, which is an error."""
-    if len(words) != 1:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "lease keep-alive command needs lease ID as argument")
-    number = _lease(words[0])
+    number = _lease(words, "lease keep-alive command needs lease ID as argument")
     printer = session.printer
     leader_seconds = max(_LEADER_SECONDS, session.settings.command_timeout.seconds)
     for response in steady_renewals(session, number, leader_seconds):
@@ -177,8 +163,6 @@ def _patience_seconds(left_seconds: float) -> float:
     return min(max(left_seconds / 3, RENEWAL_SECONDS), CALL_SECONDS)
 
 
-def _lease(word: bytes) -> int:
-    try:
-        return parse_number(word.decode("utf-8", "surrogateescape"), 16)
-    except ValueError as error:
-        raise CtlError(EXIT_BAD_ARGUMENTS, f"bad lease ID arg ({error}), expecting ID in Hex") from None
+def _lease(words: Words, problem: str) -> int:
+    (text,) = texts_of(words, 1, problem)
+    return parse_lease(text, "lease ID arg")

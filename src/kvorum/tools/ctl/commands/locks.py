@@ -28,13 +28,8 @@ from kvorum.tools.ctl.session import Session
 _SESSION_TTL: Final = 60
 _POLL_SECONDS: Final = 0.05
 
-
-def lock_options() -> list[Flag]:
-    return [Flag("ttl", INT, "10", "seconds until the lock expires if this process dies or hangs")]
-
-
-def elect_options() -> list[Flag]:
-    return [Flag("listen", BOOL, "false", "print the leaders and do not campaign", short="l")]
+LOCK_FLAGS: Final = [Flag("ttl", INT, "10", "seconds until the lock expires if this process dies or hangs")]
+ELECT_FLAGS: Final = [Flag("listen", BOOL, "false", "print the leaders and do not campaign", short="l")]
 
 
 class Interrupted(Exception):  # noqa: N818 - nothing is wrong
@@ -137,7 +132,7 @@ def _run(session: Session, command: Words, place: Place) -> None:
 def _hold(session: Session, place: Place, missing: str, expired: str) -> None:
     """Print the key of a place, and wait for a signal. The two texts are the errors if the place is lost."""
     with suppress(Interrupted):
-        response = session.call("KV/Range", pb.RangeRequest(key=place.key), pb.RangeResponse)
+        response = session.range(pb.RangeRequest(key=place.key))
         if not response.kvs:
             raise CtlError(EXIT_ERROR, missing)
         session.printer.answer(response)

@@ -9,6 +9,7 @@ import secrets
 import sys
 import time
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -36,13 +37,11 @@ _V2_BUCKET: Final = b"v2_node"
 """See ``storage/snapshot/v2_buckets.py``."""
 _PART: Final = ".kvorumctl.part"
 
-
-def snapshot_save_options() -> list[Flag]:
-    return [
-        Flag("stdout", BOOL, "false", "write the snapshot to a pipe instead of a file"),
-        Flag("allow-stale", BOOL, "false", "also save a member that may lack writes, as without a quorum"),
-        Flag("without-v2", BOOL, "false", "also save a member of etcd, whose snapshot lacks its v2 keys"),
-    ]
+SNAPSHOT_SAVE_FLAGS: Final = [
+    Flag("stdout", BOOL, "false", "write the snapshot to a pipe instead of a file"),
+    Flag("allow-stale", BOOL, "false", "also save a member that may lack writes, as without a quorum"),
+    Flag("without-v2", BOOL, "false", "also save a member of etcd, whose snapshot lacks its v2 keys"),
+]
 
 
 def run_snapshot_save(session: Session, words: Words, params: Params) -> None:
@@ -121,7 +120,7 @@ def _save(session: Session, path: str, params: Params) -> None:
     part = f"{path}.{secrets.token_hex(4)}{_PART}"  # two runs may overlap
     _remove_abandoned(Path(path).parent)
     try:
-        with open(part, "xb", opener=_private) as file:
+        with open(part, "xb", opener=partial(os.open, mode=0o600)) as file:
             with suppress(OSError):  # some file systems have no locks
                 _lock(file)
             version = _fetch(session, file, params)
@@ -196,10 +195,6 @@ def _serves_v2_keys(session: Session) -> bool:
     return False
 
 
-def _private(path: str, flags: int) -> int:
-    return os.open(path, flags, 0o600)
-
-
 def run_alarm_list(session: Session, words: Words, params: Params) -> None:
     request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
     session.printer.answer(session.call("Maintenance/Alarm", request, pb.AlarmResponse))
@@ -219,7 +214,6 @@ def run_alarm_disarm(session: Session, words: Words, params: Params) -> None:
 
 
 def run_defrag(session: Session, words: Words, params: Params) -> None:
-    """Free the disk space of deleted data on each endpoint."""
     failed = False
     for endpoint in cluster_endpoints(session, params):
         begin = time.monotonic_ns()
@@ -241,17 +235,14 @@ def run_defrag(session: Session, words: Words, params: Params) -> None:
 
 
 def run_downgrade_validate(session: Session, words: Words, params: Params) -> None:
-    """Ask whether the cluster can be downgraded to a version."""
     _downgrade(session, "validate", pb.DowngradeRequest.VALIDATE, _target(words))
 
 
 def run_downgrade_enable(session: Session, words: Words, params: Params) -> None:
-    """Permit members of an older version to join."""
     _downgrade(session, "enable", pb.DowngradeRequest.ENABLE, _target(words))
 
 
 def run_downgrade_cancel(session: Session, words: Words, params: Params) -> None:
-    """End a downgrade that has not finished."""
     _downgrade(session, "cancel", pb.DowngradeRequest.CANCEL, "")
 
 

@@ -6,8 +6,6 @@ Source of behaviour: etcdctl ``command/member_command.go``, ``move_leader_comman
 import time
 from typing import Final
 
-from google.protobuf.message import Message
-
 from kvorum.base.golang import quote
 from kvorum.base.urls import parse_dialled_urls
 from kvorum.config.flags import BOOL, STRING, Flag
@@ -17,37 +15,27 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.arguments import parse_number
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.ctl.commands.endpoints import member_list
-from kvorum.tools.ctl.commands.keys import Params, Words, consistency_option, is_serializable
+from kvorum.tools.ctl.commands.keys import CONSISTENCY, Params, Words, is_serializable, text_of, texts_of
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
 
 _PROMOTION_RETRY_SECONDS: Final = 1.0
+_BAD_ID: Final = "bad member ID arg ({}), expecting ID in Hex"
 
-
-def add_options() -> list[Flag]:
-    return [
-        Flag("peer-urls", STRING, "", "comma-separated peer URLs of the new member"),
-        Flag("learner", BOOL, "false", "add the member as a non-voting learner"),
-    ]
-
-
-def update_options() -> list[Flag]:
-    return [Flag("peer-urls", STRING, "", "comma-separated new peer URLs of the member")]
-
-
-def promote_options() -> list[Flag]:
-    return [Flag("wait", BOOL, "false", "retry until the learner has caught up")]
-
-
-def list_options() -> list[Flag]:
-    return [consistency_option()]
+ADD_FLAGS: Final = [
+    Flag("peer-urls", STRING, "", "comma-separated peer URLs of the new member"),
+    Flag("learner", BOOL, "false", "add the member as a non-voting learner"),
+]
+UPDATE_FLAGS: Final = [Flag("peer-urls", STRING, "", "comma-separated new peer URLs of the member")]
+PROMOTE_FLAGS: Final = [Flag("wait", BOOL, "false", "retry until the learner has caught up")]
+LIST_FLAGS: Final = [CONSISTENCY]
 
 
 def run_add(session: Session, words: Words, params: Params) -> None:
     """Add a member, and print the settings to start it with."""
     if not words:
         raise CtlError(EXIT_BAD_ARGUMENTS, "member name not provided")
-    name = words[0].decode("utf-8", "surrogateescape")
+    name = text_of(words[0])
     if problem := member_name_problem(name):  # the cluster learns the name only when the member starts
         session.streams.error(f"Warning: {problem}; start the member with another name\n")
     urls = _peer_urls(params)
@@ -74,40 +62,32 @@ def run_add(session: Session, words: Words, params: Params) -> None:
 
 
 def run_remove(session: Session, words: Words, params: Params) -> None:
-    number = _member(words)
-    request = pb.MemberRemoveRequest(ID=number)
-    _changed(
-        session,
-        "Cluster/MemberRemove",
-        request,
-        pb.MemberRemoveResponse,
-        f"{number:16x} removed from cluster",
-    )
+    request = pb.MemberRemoveRequest(ID=_member(words))
+    response = session.call("Cluster/MemberRemove", request, pb.MemberRemoveResponse)
+    session.show(response, [f"Member {request.ID:16x} removed from cluster {response.header.cluster_id:16x}"])
 
 
 def run_update(session: Session, words: Words, params: Params) -> None:
-    """Change a member's peer URLs."""
-    number = _member(words)
-    request = pb.MemberUpdateRequest(ID=number, peerURLs=_peer_urls(params))
-    _changed(
-        session, "Cluster/MemberUpdate", request, pb.MemberUpdateResponse, f"{number:16x} updated in cluster"
-    )
+    request = pb.MemberUpdateRequest(ID=_member(words), peerURLs=_peer_urls(params))
+    response = session.call("Cluster/MemberUpdate", request, pb.MemberUpdateResponse)
+    session.show(response, [f"Member {request.ID:16x} updated in cluster {response.header.cluster_id:16x}"])
 
 
 def run_promote(session: Session, words: Words, params: Params) -> None:
     """Promote a learner to a voting member. ``--wait`` retries only while the learner is behind."""
-    number = _member(words)
-    request, what = pb.MemberPromoteRequest(ID=number), f"{number:16x} promoted in cluster"
-    notice = f"Waiting until member {number:x} has started and caught up with the leader.\n"
+    request = pb.MemberPromoteRequest(ID=_member(words))
+    notice = f"Waiting until member {request.ID:x} has started and caught up with the leader.\n"
     while True:
         try:
-            return _changed(session, "Cluster/MemberPromote", request, pb.MemberPromoteResponse, what)
+            response = session.call("Cluster/MemberPromote", request, pb.MemberPromoteResponse)
+            break
         except CallError as error:
             if not params["wait"] or ERR_LEARNER_NOT_READY.message not in str(error):
                 raise
         session.streams.error(notice)
         notice = ""
         time.sleep(_PROMOTION_RETRY_SECONDS)
+    session.show(response, [f"Member {request.ID:16x} promoted in cluster {response.header.cluster_id:16x}"])
 
 
 def run_list(session: Session, words: Words, params: Params) -> None:
@@ -116,9 +96,7 @@ def run_list(session: Session, words: Words, params: Params) -> None:
 
 def run_move_leader(session: Session, words: Words, params: Params) -> None:
     """Transfer leadership to another member. The leader must be among the endpoints."""
-    if len(words) != 1:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "move-leader command needs 1 argument")
-    target = _parse(words[0], "{}")
+    target = _member(words, "move-leader command needs 1 argument", "{}")
     endpoints = session.settings.endpoints
     for endpoint in endpoints:
         status = session.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse, endpoint)
@@ -129,14 +107,6 @@ def run_move_leader(session: Session, words: Words, params: Params) -> None:
     request = pb.MoveLeaderRequest(targetID=target)
     response = session.call("Maintenance/MoveLeader", request, pb.MoveLeaderResponse, endpoint)
     session.show(response, [f"Leadership transferred from {status.leader:x} to {target:x}"])
-
-
-def _changed[R: Message](
-    session: Session, method: str, request: Message, response: type[R], what: str
-) -> None:
-    answer = session.call(method, request, response)
-    header: pb.ResponseHeader = getattr(answer, "header")  # noqa: B009 - R is any answer of Cluster
-    session.show(answer, [f"Member {what} {header.cluster_id:16x}"])
 
 
 def _peer_urls(params: Params) -> list[str]:
@@ -150,14 +120,9 @@ def _peer_urls(params: Params) -> list[str]:
     return urls
 
 
-def _member(words: Words) -> int:
-    if len(words) != 1:
-        raise CtlError(EXIT_BAD_ARGUMENTS, "member ID is not provided")
-    return _parse(words[0], "bad member ID arg ({}), expecting ID in Hex")
-
-
-def _parse(word: bytes, problem: str) -> int:
+def _member(words: Words, missing: str = "member ID is not provided", invalid: str = _BAD_ID) -> int:
+    (text,) = texts_of(words, 1, missing)
     try:
-        return parse_number(word.decode("utf-8", "surrogateescape"), 16, signed=False)
+        return parse_number(text, 16, signed=False)
     except ValueError as error:
-        raise CtlError(EXIT_BAD_ARGUMENTS, problem.format(error)) from None
+        raise CtlError(EXIT_BAD_ARGUMENTS, invalid.format(error)) from None

@@ -2,24 +2,26 @@
 
 import sys
 from collections.abc import Sequence
+from typing import Final
 
 from kvorum.config.flags import STRING, Flag
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
 from kvorum.tools.cli.arguments import ParsedCommand, values_of
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.tool import Command, Tool
-from kvorum.tools.ctl.commands.endpoints import endpoint_options
+from kvorum.tools.ctl.commands.endpoints import ENDPOINT_FLAGS
 lazy from kvorum.tools.utl.main import TOOL
 
+DEFRAG_FLAGS: Final = [
+    *ENDPOINT_FLAGS,
+    Flag("data-dir", STRING, "", "work on this directory of a stopped member"),
+]
+"""The flags of ``defrag``, which works on endpoints or on files."""
 
-def options(name: str) -> list[Flag]:
+
+def options(name: str) -> Sequence[Flag]:
     """Return the flags that a command has in ``kvorumutl``."""
     return _find(name.split())[1].options()
-
-
-def defrag_options() -> list[Flag]:
-    """Return the flags of ``defrag``, which works on endpoints or on files."""
-    return [*endpoint_options(), Flag("data-dir", STRING, "", "work on this directory of a stopped member")]
 
 
 def run(line: ParsedCommand) -> int | None:

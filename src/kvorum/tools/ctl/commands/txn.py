@@ -39,9 +39,7 @@ _NUMBERS: Final = {
     "mod": (pb.Compare.MOD, "mod_revision"),
 }
 
-
-def txn_options() -> list[Flag]:
-    return [Flag("interactive", BOOL, "false", "prompt for each block", short="i")]
+TXN_FLAGS: Final = [Flag("interactive", BOOL, "false", "prompt for each block", short="i")]
 
 
 def read_transaction(read_line: ReadLine, prompt: Callable[[str], None]) -> pb.TxnRequest:
@@ -126,9 +124,7 @@ def _scan(line: str, target: str, rest: str) -> tuple[str, str, str]:
         rest = rest.lstrip(" \t")
         found[0], end = unquote(rest)
         rest = rest[end:]
-        if rest[:1] != ")":
-            raise GoSyntaxError(line)
-        if rest[1:2] not in (" ", "\t"):
+        if not rest.startswith((") ", ")\t")):
             raise GoSyntaxError(line)
         found[1], _, rest = rest[1:].lstrip(" \t").partition(" ")
         rest = rest.lstrip(" \t")
@@ -154,17 +150,13 @@ def _number(line: str, text: str, base: int) -> int:
     raise CtlError(EXIT_INVALID_INPUT, f"invalid txn compare request: {line}")
 
 
-def _no_value() -> bytes:
-    return b""  # standard input contains the transaction, so no value can be read from it
-
-
 _OPERATIONS: Final = CommandNode(
     "txn",
     list,
     [
-        CommandNode("get", keys.get_options, words="KEY [RANGE_END]"),
-        CommandNode("put", keys.put_options, words="KEY VALUE"),
-        CommandNode("del", keys.del_options, words="KEY [RANGE_END]"),
+        CommandNode("get", lambda: keys.GET_FLAGS, words="KEY [RANGE_END]"),
+        CommandNode("put", lambda: keys.PUT_FLAGS, words="KEY VALUE"),
+        CommandNode("del", lambda: keys.DEL_FLAGS, words="KEY [RANGE_END]"),
     ],
 )
 
@@ -187,7 +179,8 @@ def parse_operation(line: str) -> pb.RequestOp:
     if path == ["get"]:
         return pb.RequestOp(request_range=keys.range_request(raw, params))
     if path == ["put"]:
-        return pb.RequestOp(request_put=keys.put_request(raw, params, _no_value))
+        # Standard input contains the transaction, so no value can be read from it.
+        return pb.RequestOp(request_put=keys.put_request(raw, params, lambda: b""))
     if path == ["del"]:
         return pb.RequestOp(request_delete_range=keys.delete_request(raw, params))
     raise CtlError(EXIT_INVALID_INPUT, f"invalid txn request: {line}")

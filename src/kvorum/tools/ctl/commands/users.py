@@ -29,7 +29,7 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, UserAddOptions
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.ctl.client import Client
-from kvorum.tools.ctl.commands.keys import Params, Words, refuse_empty_prefix
+from kvorum.tools.ctl.commands.keys import Params, Words, refuse_empty_prefix, text_of, texts_of
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.session import Session
 lazy from kvorum.diagnosis.inspect import vitals
@@ -52,45 +52,34 @@ _CERTIFICATE_IS_IGNORED: Final = (
     "the member does not take the certificate for root, so authentication stays disabled; connect directly to"
     " a member with --client-cert-auth, or give root a password with --user root"
 )
+_CREATE_ROOT: Final = (
+    "first create root, with the password of --user root or for root's certificate (Kvorum only)"
+)
 _START_SECONDS: Final = 60
 """How long members may take to form their cluster."""
 _NO_END: Final = b"\0"
 
-
-def add_options() -> list[Flag]:
-    return [
-        Flag("interactive", BOOL, "true", "ask for the password; otherwise read it from stdin"),
-        Flag("new-user-password", STRING, "", "the password"),
-        Flag("no-password", BOOL, "false", "create a user that can only authenticate by certificate"),
-    ]
-
-
-def password_options() -> list[Flag]:
-    return [Flag("interactive", BOOL, "true", "ask for the password; otherwise read it from stdin")]
-
-
-def get_options() -> list[Flag]:
-    return [Flag("detail", BOOL, "false", "print the permissions of the user's roles")]
-
-
-def permission_options() -> list[Flag]:
-    """Return the flags that choose the keys of a permission."""
-    return [
-        Flag("prefix", BOOL, "false", "all keys with this prefix"),
-        Flag("from-key", BOOL, "false", "all keys from this one on"),
-    ]
-
-
-def enable_options() -> list[Flag]:
-    text = "first create root, with the password of --user root or for root's certificate (Kvorum only)"
-    return [Flag("create-root", BOOL, "false", text)]
+PASSWORD_FLAGS: Final = [
+    Flag("interactive", BOOL, "true", "ask for the password; otherwise read it from stdin")
+]
+ADD_FLAGS: Final = [
+    *PASSWORD_FLAGS,
+    Flag("new-user-password", STRING, "", "the password"),
+    Flag("no-password", BOOL, "false", "create a user that can only authenticate by certificate"),
+]
+GET_FLAGS: Final = [Flag("detail", BOOL, "false", "print the permissions of the user's roles")]
+PERMISSION_FLAGS: Final = [
+    Flag("prefix", BOOL, "false", "all keys with this prefix"),
+    Flag("from-key", BOOL, "false", "all keys from this one on"),
+]
+ENABLE_FLAGS: Final = [Flag("create-root", BOOL, "false", _CREATE_ROOT)]
 
 
 # --- users ------------------------------------------------------------------------------------------------
 
 
 def run_user_add(session: Session, words: Words, params: Params) -> None:
-    (name,) = _texts(words, 1, "user add command requires user name as its argument")
+    (name,) = texts_of(words, 1, "user add command requires user name as its argument")
     password = ""
     if params["no_password"] and params["new_user_password"]:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--no-password and --new-user-password are mutually exclusive")
@@ -110,14 +99,13 @@ def run_user_add(session: Session, words: Words, params: Params) -> None:
 
 
 def run_user_delete(session: Session, words: Words, params: Params) -> None:
-    (name,) = _texts(words, 1, "user delete command requires user name as its argument")
+    (name,) = texts_of(words, 1, "user delete command requires user name as its argument")
     request = pb.AuthUserDeleteRequest(name=name)
     _change(session, "UserDelete", request, pb.AuthUserDeleteResponse, f"User {name} deleted")
 
 
 def run_user_get(session: Session, words: Words, params: Params) -> None:
-    """Print a user's roles."""
-    (name,) = _texts(words, 1, "user get command requires user name as its argument")
+    (name,) = texts_of(words, 1, "user get command requires user name as its argument")
     user = session.call("Auth/UserGet", pb.AuthUserGetRequest(name=name), pb.AuthUserGetResponse)
     if params["detail"]:
         session.printer.line(f"User: {name}")
@@ -134,7 +122,7 @@ def run_user_list(session: Session, words: Words, params: Params) -> None:
 
 
 def run_user_password(session: Session, words: Words, params: Params) -> None:
-    (name,) = _texts(words, 1, "user passwd command requires user name as its argument")
+    (name,) = texts_of(words, 1, "user passwd command requires user name as its argument")
     password = session.streams.passwords.new(name, interactive=params["interactive"])
     _refuse_empty(password)
     request = pb.AuthUserChangePasswordRequest(name=name, password=password)
@@ -142,14 +130,14 @@ def run_user_password(session: Session, words: Words, params: Params) -> None:
 
 
 def run_user_grant_role(session: Session, words: Words, params: Params) -> None:
-    user, role = _texts(words, 2, "user grant command requires user name and role name as its argument")
+    user, role = texts_of(words, 2, "user grant command requires user name and role name as its argument")
     request = pb.AuthUserGrantRoleRequest(user=user, role=role)
     text = f"Role {role} is granted to user {user}"
     _change(session, "UserGrantRole", request, pb.AuthUserGrantRoleResponse, text)
 
 
 def run_user_revoke_role(session: Session, words: Words, params: Params) -> None:
-    user, role = _texts(words, 2, "user revoke-role requires user name and role name as its argument")
+    user, role = texts_of(words, 2, "user revoke-role requires user name and role name as its argument")
     request = pb.AuthUserRevokeRoleRequest(name=user, role=role)
     text = f"Role {role} is revoked from user {user}"
     _change(session, "UserRevokeRole", request, pb.AuthUserRevokeRoleResponse, text)
@@ -165,21 +153,20 @@ def _refuse_empty(password: str) -> None:
 
 
 def run_role_add(session: Session, words: Words, params: Params) -> None:
-    (role,) = _texts(words, 1, "role add command requires role name as its argument")
+    (role,) = texts_of(words, 1, "role add command requires role name as its argument")
     _change(
         session, "RoleAdd", pb.AuthRoleAddRequest(name=role), pb.AuthRoleAddResponse, f"Role {role} created"
     )
 
 
 def run_role_delete(session: Session, words: Words, params: Params) -> None:
-    (role,) = _texts(words, 1, "role delete command requires role name as its argument")
+    (role,) = texts_of(words, 1, "role delete command requires role name as its argument")
     request = pb.AuthRoleDeleteRequest(role=role)
     _change(session, "RoleDelete", request, pb.AuthRoleDeleteResponse, f"Role {role} deleted")
 
 
 def run_role_get(session: Session, words: Words, params: Params) -> None:
-    """Print a role's permissions."""
-    (role,) = _texts(words, 1, "role get command requires role name as its argument")
+    (role,) = texts_of(words, 1, "role get command requires role name as its argument")
     _print_role(session, role)
 
 
@@ -194,7 +181,7 @@ def run_role_grant_permission(session: Session, words: Words, params: Params) ->
             EXIT_BAD_ARGUMENTS,
             "role grant command requires role name, permission type, and key [endkey] as its argument",
         )
-    role, kind = (_text(word) for word in words[:2])
+    role, kind = (text_of(word) for word in words[:2])
     if kind.upper() not in Permission.Type.keys():  # noqa: SIM118 - this is no dict
         raise CtlError(EXIT_BAD_ARGUMENTS, f"invalid permission type: {kind}")
     key, end = _keys_of(words[2:], params)
@@ -213,10 +200,10 @@ def run_role_revoke_permission(session: Session, words: Words, params: Params) -
             EXIT_BAD_ARGUMENTS,
             "role revoke-permission command requires role name and key [endkey] as its argument",
         )
-    role = _text(words[0])
+    role = text_of(words[0])
     key, end = _keys_of(words[1:], params)
     request = pb.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=end)
-    what = f"range {_range(words[1], end)}" if end else f"key {_text(words[1])}"
+    what = f"range {_range(words[1], end)}" if end else f"key {text_of(words[1])}"
     text = f"Permission of {what} is revoked from role {role}"
     _change(session, "RoleRevokePermission", request, pb.AuthRoleRevokePermissionResponse, text)
 
@@ -253,9 +240,9 @@ def _role_lines(role: str, permissions: Sequence[Permission]) -> Iterator[str]:
             if one.permType not in (kind, Permission.READWRITE):
                 continue
             if not one.range_end:
-                yield f"\t{_text(one.key)}"
+                yield f"\t{text_of(one.key)}"
             elif one.key and _prefix_end(one.key) == one.range_end:
-                yield f"\t{_range(one.key, one.range_end)} (prefix {_text(one.key)})"
+                yield f"\t{_range(one.key, one.range_end)} (prefix {text_of(one.key)})"
             else:
                 yield f"\t{_range(one.key, one.range_end)}"
 
@@ -265,7 +252,7 @@ def _prefix_end(prefix: bytes) -> bytes:
 
 
 def _range(key: bytes, end: bytes) -> str:
-    return f"[{_text(key)}, <open ended>" if end == _NO_END else f"[{_text(key)}, {_text(end)})"
+    return f"[{text_of(key)}, <open ended>" if end == _NO_END else f"[{text_of(key)}, {text_of(end)})"
 
 
 # --- authentication ---------------------------------------------------------------------------------------
@@ -409,7 +396,6 @@ def _v2_ignores_auth(session: Session) -> bool:
 
 
 def run_auth_disable(session: Session, words: Words, params: Params) -> None:
-    """Disable the check of permissions."""
     session.call("Auth/AuthDisable", pb.AuthDisableRequest(), pb.AuthDisableResponse)
     session.printer.line("Authentication Disabled")
 
@@ -418,20 +404,6 @@ def run_auth_status(session: Session, words: Words, params: Params) -> None:
     found = session.call("Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse)
     enabled = "true" if found.enabled else "false"
     session.show(found, [f"Authentication Status: {enabled}", f"AuthRevision: {found.authRevision}"])
-
-
-# --- common -----------------------------------------------------------------------------------------------
-
-
-def _text(word: bytes) -> str:
-    return word.decode("utf-8", "surrogateescape")
-
-
-def _texts(words: Words, count: int, problem: str) -> list[str]:
-    """Return the words as text. Raises CtlError unless there are ``count``."""
-    if len(words) != count:
-        raise CtlError(EXIT_BAD_ARGUMENTS, problem)
-    return [_text(word) for word in words]
 
 
 def _change[R: Message](

@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvorum.base.golang import quote
-from kvorum.base.key_range import prefix_end
 from kvorum.config.flags import BOOL, INT, Flag
 from kvorum.errors import CANCELLED
 from kvorum.proto import kv_pb2 as mvccpb
@@ -25,7 +24,7 @@ from kvorum.tools.cli.errors import (
     CtlError,
 )
 from kvorum.tools.ctl.child import run_child
-from kvorum.tools.ctl.commands.keys import Params, Words
+from kvorum.tools.ctl.commands.keys import Params, Words, key_range
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.line_words import split_words
 from kvorum.tools.ctl.response_format import enum_name
@@ -36,15 +35,13 @@ _BAD_NUMBER: Final = "bad number of arguments"
 _KEY: Final = "ETCDCTL_WATCH_KEY"
 _RANGE_END: Final = "ETCDCTL_WATCH_RANGE_END"
 
-
-def watch_options() -> list[Flag]:
-    return [
-        Flag("interactive", BOOL, "false", "read watch commands from stdin, line by line", short="i"),
-        Flag("prefix", BOOL, "false", "watch all keys with this prefix"),
-        Flag("rev", INT, "0", "start at this revision"),
-        Flag("prev-kv", BOOL, "false", "print the previous key-values, too"),
-        Flag("progress-notify", BOOL, "false", "get periodic progress notifications"),
-    ]
+WATCH_FLAGS: Final = [
+    Flag("interactive", BOOL, "false", "read watch commands from stdin, line by line", short="i"),
+    Flag("prefix", BOOL, "false", "watch all keys with this prefix"),
+    Flag("rev", INT, "0", "start at this revision"),
+    Flag("prev-kv", BOOL, "false", "print the previous key-values, too"),
+    Flag("progress-notify", BOOL, "false", "get periodic progress notifications"),
+]
 
 
 def run_watch(session: Session, words: Words, params: Params) -> None:
@@ -83,13 +80,9 @@ def _split(words: Words, before_dashes: int | None, environment: Words) -> tuple
 def _request(keys: Words, params: Params) -> pb.WatchCreateRequest:
     if not keys:
         raise CtlError(EXIT_BAD_ARGUMENTS, _BAD_NUMBER)
-    key, range_end = keys[0], b""
-    if len(keys) > 1:
-        if params["prefix"]:
-            raise CtlError(EXIT_BAD_ARGUMENTS, "`range_end` and `--prefix` are mutually exclusive")
-        range_end = keys[1]
-    elif params["prefix"]:
-        key, range_end = (key, prefix_end(key) or b"\0") if key else (b"\0", b"\0")
+    if len(keys) > 1 and params["prefix"]:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "`range_end` and `--prefix` are mutually exclusive")
+    key, range_end = key_range(keys, {"prefix": params["prefix"], "from_key": False})
     return pb.WatchCreateRequest(
         key=key,
         range_end=range_end,
@@ -162,7 +155,7 @@ def _interactive(session: Session, environment: Words) -> None:
 
 
 def _start(session: Session, words: Sequence[str], environment: Words) -> ResponseWatch:
-    command = CommandNode("watch", watch_options, words="[KEY] [RANGE_END] [-- COMMAND]")
+    command = CommandNode("watch", lambda: WATCH_FLAGS, words="[KEY] [RANGE_END] [-- COMMAND]")
     line = parse(words, command)
     raw = [os.fsencode(word) for word in line.words]
     keys, executed = _split(raw, line.before_dashes, () if raw[: line.before_dashes] else environment)

@@ -56,28 +56,23 @@ _PROOF_SECONDS: Final = 60
 _COPY_AGAIN: Final = "to make the destination equal again, restart with --extra-keys=delete and without --rev"
 WITHOUT_V2: Final = Flag("without-v2", BOOL, "false", "copy all v3 keys although v2 keys are left out")
 
-
-def mirror_options() -> list[Flag]:
-    return [
-        Flag("prefix", STRING, "", "copy only keys with this prefix"),
-        Flag("rev", INT, "0", "copy only the changes from this revision on"),
-        Flag(
-            "max-txn-ops",
-            UINT,
-            str(MOST_OPERATIONS),
-            "maximum operations in one transaction at the destination",
-        ),
-        Flag("dest-prefix", STRING, "", "put this in place of --prefix at the destination"),
-        Flag("no-dest-prefix", BOOL, "false", "remove --prefix at the destination"),
-        Flag("extra-keys", STRING, "", "what to do with keys that only the destination has: delete, keep"),
-        WITHOUT_V2,
-        Flag("dest-cert", STRING, "", "certificate of this client for the destination"),
-        Flag("dest-key", STRING, "", "private key for --dest-cert"),
-        Flag("dest-cacert", STRING, "", "trusted CAs for the destination"),
-        Flag("dest-insecure-transport", BOOL, "true", "connect to the destination without TLS"),
-        Flag("dest-user", STRING, "", "name[:password] at the destination"),
-        Flag("dest-password", STRING, "", "password of --dest-user"),
-    ]
+MIRROR_FLAGS: Final = [
+    Flag("prefix", STRING, "", "copy only keys with this prefix"),
+    Flag("rev", INT, "0", "copy only the changes from this revision on"),
+    Flag(
+        "max-txn-ops", UINT, str(MOST_OPERATIONS), "maximum operations in one transaction at the destination"
+    ),
+    Flag("dest-prefix", STRING, "", "put this in place of --prefix at the destination"),
+    Flag("no-dest-prefix", BOOL, "false", "remove --prefix at the destination"),
+    Flag("extra-keys", STRING, "", "what to do with keys that only the destination has: delete, keep"),
+    WITHOUT_V2,
+    Flag("dest-cert", STRING, "", "certificate of this client for the destination"),
+    Flag("dest-key", STRING, "", "private key for --dest-cert"),
+    Flag("dest-cacert", STRING, "", "trusted CAs for the destination"),
+    Flag("dest-insecure-transport", BOOL, "true", "connect to the destination without TLS"),
+    Flag("dest-user", STRING, "", "name[:password] at the destination"),
+    Flag("dest-password", STRING, "", "password of --dest-user"),
+]
 
 
 def run_mirror(session: Session, words: Words, params: Params) -> None:

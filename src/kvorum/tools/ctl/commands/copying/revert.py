@@ -51,18 +51,16 @@ _HEADINGS: Final = {
 
 type Say = Callable[[str], None]
 
-
-def revert_options() -> list[Flag]:
-    return [
-        Flag("to-revision", INT, "0", "revert to this revision"),
-        Flag("to-time", STRING, "", "revert to this time, such as '2026-12-29 10:15' or '10 minutes ago'"),
-        Flag("archive-url", STRING, "", "read the old keys from this archive, also past a compaction"),
-        Flag("archive-identity", LIST, "", "files with age secret keys, for an encrypted archive"),
-        Flag("from-key", BOOL, "false", 'revert this key and all after it; with "", all keys'),
-        Flag("yes", BOOL, "false", "write the changes without confirmation", short="y"),
-        Flag("dry-run", BOOL, "false", "only show what differs"),
-        Flag("restore-expired", BOOL, "false", "also restore keys whose lease is gone; they never expire"),
-    ]
+REVERT_FLAGS: Final = [
+    Flag("to-revision", INT, "0", "revert to this revision"),
+    Flag("to-time", STRING, "", "revert to this time, such as '2026-12-29 10:15' or '10 minutes ago'"),
+    Flag("archive-url", STRING, "", "read the old keys from this archive, also past a compaction"),
+    Flag("archive-identity", LIST, "", "files with age secret keys, for an encrypted archive"),
+    Flag("from-key", BOOL, "false", 'revert this key and all after it; with "", all keys'),
+    Flag("yes", BOOL, "false", "write the changes without confirmation", short="y"),
+    Flag("dry-run", BOOL, "false", "only show what differs"),
+    Flag("restore-expired", BOOL, "false", "also restore keys whose lease is gone; they never expire"),
+]
 
 
 def run_revert(session: Session, words: Words, params: Params) -> None:

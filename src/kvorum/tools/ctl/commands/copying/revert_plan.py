@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import IO, Final, final
 
-from kvorum.client import KeyRange, KeyValue, KeyValues
+from kvorum.client import KeyRange, KeyValue
 from kvorum.diagnosis.key_changes import KINDS, ChangeWriter, Difference, difference
 from kvorum.diagnosis.scan import scan
 from kvorum.diagnosis.txn_limits import txn_limits
@@ -101,11 +101,11 @@ class Revert:
         request_bytes: int,
         restores_expired: bool,
     ) -> None:
-        self._run: Final = client.run
+        self._client: Final = client
         self._etcd: Final = client.for_recipes()
         self.planned: Final = planned
         self.skipped: Final = skipped
-        operations, most_bytes = self._run(txn_limits(self._etcd))
+        operations, most_bytes = client.run(txn_limits(self._etcd))
         most_bytes = min(most_bytes, request_bytes or most_bytes)
         self.writer: Final = ChangeWriter(self._etcd, operations, most_bytes, skipped.add, restores_expired)
 
@@ -116,13 +116,8 @@ class Revert:
 
     def read(self, keys: KeyRange, revision: int, progress: ProgressLine) -> Iterator[KeyValue]:
         """Yield the keys of the cluster at a revision. Raises CallError."""
-        slices = scan(self._etcd, keys, revision=revision)
-
-        async def next_slice() -> KeyValues | None:
-            return await anext(slices, None)
-
         total = 0
-        while (found := self._run(next_slice())) is not None:
+        for found in self._client.iterate(scan(self._etcd, keys, revision=revision)):
             progress.total += found.total - total
             total = found.total
             yield from found
@@ -131,11 +126,11 @@ class Revert:
     def plan(self, changes: Iterable[Difference]) -> None:
         """Add changes to ``planned``, or to ``skipped`` if their lease is gone. Nothing is written."""
         for batch in self.writer.batches(changes):
-            for change in self._run(self.writer.with_living_leases(batch)):
+            for change in self._client.run(self.writer.with_living_leases(batch)):
                 self.planned.add(change)
 
     def write(self, progress: ProgressLine) -> None:
         """Write the planned changes. Raises CallError. Then the last transaction may have succeeded."""
         for batch in self.writer.batches(self.planned):
-            self._run(self.writer.write(batch))
+            self._client.run(self.writer.write(batch))
             progress.add(len(batch))

@@ -8,7 +8,7 @@ import tempfile
 from base64 import b64encode
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import suppress
-from itertools import count, islice
+from itertools import batched, count
 from typing import Final, final
 
 from kvorum.base.go_json import json_text
@@ -43,38 +43,27 @@ _ADVICE: Final = {
     "empty_values": "add --empty-values if the values are really empty",
 }
 
-
-def export_options() -> list[Flag]:
-    return [
-        Flag("rev", INT, "0", "export the keys at this revision"),
-        Flag("text", BOOL, "false", "print keys and values as text instead of Base64"),
-        Flag("output", STRING, "", "write to this file, and replace it only with a complete export"),
-        WITHOUT_V2,
-    ]
-
-
-def import_options() -> list[Flag]:
-    return [
-        Flag("text", BOOL, "false", "the keys and values are text"),
-        Flag("base64", BOOL, "false", "the keys and values are in Base64"),
-        Flag("leased", STRING, "", "skip the keys that had a lease, or make them permanent: skip, permanent"),
-        Flag("partial", BOOL, "false", "accept input that has only a part of the exported keys"),
-        Flag("empty-values", BOOL, "false", "give an empty value to keys that have none in the input"),
-    ]
-
-
-def history_options() -> list[Flag]:
-    return [
-        Flag("prefix", BOOL, "false", "print the changes of all keys with this prefix"),
-        Flag("times", BOOL, "false", "print the time after each revision, as on a terminal"),
-    ]
-
-
-def diff_options() -> list[Flag]:
-    return [
-        Flag("rev", INT, "0", "the older revision (required)"),
-        Flag("to-rev", INT, "0", "the newer revision, if not the current one"),
-    ]
+EXPORT_FLAGS: Final = [
+    Flag("rev", INT, "0", "export the keys at this revision"),
+    Flag("text", BOOL, "false", "print keys and values as text instead of Base64"),
+    Flag("output", STRING, "", "write to this file, and replace it only with a complete export"),
+    WITHOUT_V2,
+]
+IMPORT_FLAGS: Final = [
+    Flag("text", BOOL, "false", "the keys and values are text"),
+    Flag("base64", BOOL, "false", "the keys and values are in Base64"),
+    Flag("leased", STRING, "", "skip the keys that had a lease, or make them permanent: skip, permanent"),
+    Flag("partial", BOOL, "false", "accept input that has only a part of the exported keys"),
+    Flag("empty-values", BOOL, "false", "give an empty value to keys that have none in the input"),
+]
+HISTORY_FLAGS: Final = [
+    Flag("prefix", BOOL, "false", "print the changes of all keys with this prefix"),
+    Flag("times", BOOL, "false", "print the time after each revision, as on a terminal"),
+]
+DIFF_FLAGS: Final = [
+    Flag("rev", INT, "0", "the older revision (required)"),
+    Flag("to-rev", INT, "0", "the newer revision, if not the current one"),
+]
 
 
 def run_export(session: Session, words: Words, params: Params) -> None:
@@ -146,9 +135,8 @@ def run_import(session: Session, words: Words, params: Params) -> None:
     copy = Copy(session, session.client, b"", b"", MOST_OPERATIONS, patience_seconds)
     events = (mvccpb.Event(kv=mvccpb.KeyValue(key=key, value=value)) for key, value in keys.values.items())
     try:
-        with ProgressLine("Importing keys") as progress:
-            progress.total = len(keys.values)
-            while batch := list(islice(events, _AT_ONCE)):
+        with ProgressLine("Importing keys", len(keys.values)) as progress:
+            for batch in batched(events, _AT_ONCE, strict=False):
                 copy.copy(batch)
                 progress.add(len(batch))
     except (CtlError, KeyboardInterrupt) as error:

@@ -23,14 +23,12 @@ _OWN_PLACES: Final = frozenset(
 )
 _CALLER: Final = ("user", "certificate", "via")
 
-
-def audit_options() -> list[Flag]:
-    return [
-        Flag("prefix", BOOL, "false", "lines about all keys with this prefix"),
-        Flag("deletions", BOOL, "false", "only lines that delete keys"),
-        Flag("since", STRING, "", "only lines of the last 10m, 2h and so on, or since 2026-12-29T10:15:00Z"),
-        Flag("limit", INT, "20", "maximum number of lines"),
-    ]
+AUDIT_FLAGS: Final = [
+    Flag("prefix", BOOL, "false", "lines about all keys with this prefix"),
+    Flag("deletions", BOOL, "false", "only lines that delete keys"),
+    Flag("since", STRING, "", "only lines of the last 10m, 2h and so on, or since 2026-12-29T10:15:00Z"),
+    Flag("limit", INT, "20", "maximum number of lines"),
+]
 
 
 def run_audit(session: Session, words: Words, params: Params) -> None:

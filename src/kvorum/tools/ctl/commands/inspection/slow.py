@@ -1,6 +1,7 @@
 """``slow``: print the recent slow requests of all members (``diagnosis/slow.py``)."""
 
 from base64 import b64encode
+from typing import Final
 
 from kvorum.base.go_json import json_text
 from kvorum.base.golang import quote
@@ -11,9 +12,7 @@ from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.ctl.commands.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
-
-def slow_options() -> list[Flag]:
-    return [Flag("limit", INT, "20", "print this many of the newest requests; 0 prints all")]
+SLOW_FLAGS: Final = [Flag("limit", INT, "20", "print this many of the newest requests; 0 prints all")]
 
 
 def run_slow(session: Session, words: Words, params: Params) -> None:

@@ -18,7 +18,7 @@ from kvorum.diagnosis.readable import certificate_user, intersection, readable_p
 from kvorum.diagnosis.space import Space, Survey, Usage, described, measure
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
-from kvorum.tools.ctl.commands.keys import Params, Words
+from kvorum.tools.ctl.commands.keys import Params, Words, text_of
 from kvorum.tools.ctl.session import Session
 
 _SHOWN_KEY_BYTES: Final = 200
@@ -29,13 +29,11 @@ _NO_HISTORY: Final = (
     "VERSIONS counts the changes since a key was created, also those that a compaction has removed."
 )
 
-
-def ls_options() -> list[Flag]:
-    return [Flag("match", STRING, "", "list only names that match this pattern, such as 'web-*'"), _SEPARATOR]
-
-
-def du_options() -> list[Flag]:
-    return [Flag("limit", INT, "15", "maximum rows in each list"), _SEPARATOR]
+LS_FLAGS: Final = [
+    Flag("match", STRING, "", "list only names that match this pattern, such as 'web-*'"),
+    _SEPARATOR,
+]
+DU_FLAGS: Final = [Flag("limit", INT, "15", "maximum rows in each list"), _SEPARATOR]
 
 
 def run_ls(session: Session, words: Words, params: Params) -> None:
@@ -45,23 +43,18 @@ def run_ls(session: Session, words: Words, params: Params) -> None:
     if separator and separator in pattern.removesuffix(separator):
         advice = f"give the part up to the last {quote(separator)} as the prefix"
         raise CtlError(EXIT_BAD_ARGUMENTS, f"--match applies to the names of one level; {advice}")
-    matches = re.compile(translate(_text(pattern) or "*")).match
+    matches = re.compile(translate(text_of(pattern) or "*")).match
     client = session.client.for_recipes()
     parts, is_partial = _parts(session, client, branch)
     parts = intersection(prefix(branch + re.split(rb"[*?[]", pattern)[0]), parts)
 
     def is_wanted(row: LevelRow) -> bool:
         name = row.key[len(branch) :]
-        return bool(matches(_text(name)) or (row.keys and matches(_text(name.removesuffix(separator)))))
-
-    listing = Level(client, branch, separator).rows(parts)
-
-    async def following() -> list[LevelRow] | None:
-        return await anext(listing, None)
+        return bool(matches(text_of(name)) or (row.keys and matches(text_of(name.removesuffix(separator)))))
 
     opening = b'{"is_partial":%b,"rows":[' % json_text(is_partial).encode()
     is_first = True
-    while (rows := session.client.run(following())) is not None:
+    for rows in session.client.iterate(Level(client, branch, separator).rows(parts)):
         for row in filter(is_wanted, rows):
             if is_json:
                 fields = {"key": _base64(row.key), "is_prefix": row.keys > 0, "keys": row.keys or 1}
@@ -144,17 +137,13 @@ def _parts(session: Session, client: AsyncClient, branch: bytes) -> tuple[list[K
     return parts, parts != [prefix(branch)]
 
 
-def _text(data: bytes) -> str:
-    return data.decode("utf-8", "surrogateescape")
-
-
 def _base64(key: bytes) -> str:
     return b64encode(key).decode()
 
 
 def _shown(key: bytes) -> str:
     """Return a key as it is, or in quotes if it has spaces or needs escapes."""
-    text = _text(key)
+    text = text_of(key)
     return text if text.isprintable() and " " not in text and '"' not in text else quote(key)
 
 

@@ -22,15 +22,13 @@ _OTHER_LINES: Final = 6
 _SHORTEST_INTERVAL_SECONDS: Final = 0.5
 _RATES: Final = ("REQUESTS/S", "REFUSED/S", "IN/S", "OUT/S", "WATCHES")
 
-
-def top_options() -> list[Flag]:
-    return [
-        Flag("once", BOOL, "false", "print once, as it does if the output is not a terminal"),
-        Flag("by", STRING, ",".join(COLUMNS), "the columns to group by"),
-        Flag("sort", STRING, "load", "the order: load, requests, bytes or watches"),
-        Flag("limit", INT, "0", f"the number of rows (0: a screen, or {_ROWS}; all with -w json)"),
-        Flag("interval", DURATION, "2s", "the refresh interval"),
-    ]
+TOP_FLAGS: Final = [
+    Flag("once", BOOL, "false", "print once, as it does if the output is not a terminal"),
+    Flag("by", STRING, ",".join(COLUMNS), "the columns to group by"),
+    Flag("sort", STRING, "load", "the order: load, requests, bytes or watches"),
+    Flag("limit", INT, "0", f"the number of rows (0: a screen, or {_ROWS}; all with -w json)"),
+    Flag("interval", DURATION, "2s", "the refresh interval"),
+]
 
 
 def run_top(session: Session, words: Words, params: Params) -> None:
