@@ -62,6 +62,7 @@ add_kvorum() {
   PIP_CONFIG_FILE=/dev/null pip --isolated install --root-user-action=ignore "${platforms[@]}" --no-compile --no-index \
     --find-links "$build/wheels" --find-links "$library/ensurepip/_bundled" --target "$site" "$1[s3,age]" pip
   cp $here/sitecustomize.py "$site"
+  "$tree/bin/python3" -I -B $here/defer_imports.py
 
   cp $here/start.py "$tree/lib"
   for command in kvorum:main kvorumctl:tools.ctl.main kvorumutl:tools.utl.main; do
@@ -80,11 +81,14 @@ prune() {
     -exec "$toolchain-strip" --strip-unneeded {} +
 }
 
-# The tree may be read-only. The bytecode is validated by a hash, because copies change the times of the files.
+# The tree may be read-only, and copies change the times of the files, so the bytecode is validated by a hash.
+# That of Python's own library is not validated, because reading its source would slow each command.
 add_bytecode() {
   # For a smaller archive, it has no column numbers, and pip and the compiled modules have none at all.
-  "$tree/bin/python3" -I -B -X no_debug_ranges -m compileall -q -j 0 --invalidation-mode checked-hash \
-    -x "/site-packages/(pip/|kvorum/($(paste -sd '|' scripts/package/compiled_modules.txt))\.py)" -s "$tree" "$library"
+  local compile=("$tree/bin/python3" -I -B -X no_debug_ranges -m compileall -q -j 0 -s "$tree")
+  "${compile[@]}" --invalidation-mode unchecked-hash -x /site-packages/ "$library"
+  "${compile[@]}" --invalidation-mode checked-hash \
+    -x "/site-packages/(pip/|kvorum/($(paste -sd '|' scripts/package/compiled_modules.txt))\.py)" "$site"
 }
 
 add_shared_files() {

@@ -1,5 +1,6 @@
 """Runs a command of Kvorum for its launcher in bin. Usage: start.py MODULE COMMAND ARGUMENTS..."""
 
+import atexit
 import fcntl
 import os
 import sys
@@ -14,4 +15,17 @@ try:  # pgrep, top and the journal show this name, which would be "python3"
         name.write(os.fsencode(os.path.basename(sys.argv[0])))
 except OSError:
     pass
-sys.exit(__import__(module, fromlist=["main"]).main())
+code = None
+
+
+@atexit.register  # before all other handlers, so it runs after them, and after the threads have ended
+def end_at_once() -> None:
+    """Leave the memory to the kernel. Freeing each object would take a twentieth of a short command."""
+    if code is not None:
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os._exit(code)
+
+
+code = __import__(module, fromlist=["main"]).main()
+sys.exit(code)
