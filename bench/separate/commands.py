@@ -1,7 +1,8 @@
 """Compare the time of ``kvorumctl put`` with that of etcdctl 3.7: ``python -m bench.commands``.
 
 The two take turns against the same member, which runs with ``--unsafe-no-fsync``. The times are medians of
-the whole process, with cached bytecode. The CPU time is in parentheses.
+the whole process, with cached bytecode. The CPU time is in parentheses. The compiled build runs through its
+launcher, as it does for users.
 """
 
 import argparse
@@ -23,7 +24,7 @@ _ROUNDS: Final = 21
 _KVORUMCTL: Final = "from kvorum.tools.ctl.main import main; raise SystemExit(main())"
 
 
-def _milliseconds(command: Sequence[str], env: Mapping[str, str]) -> tuple[float, float]:
+def _milliseconds(command: Sequence[str | Path], env: Mapping[str, str]) -> tuple[float, float]:
     """Return the time and the CPU time of a command."""
     started, used = time.perf_counter(), sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
     subprocess.run(command, env=env, stdout=subprocess.DEVNULL, check=True)
@@ -37,10 +38,11 @@ def main() -> None:
     parser.add_argument("--no-record", action="store_true", help="leave RESULTS.md as it is")
     arguments, build = parser.parse_args(), servers.best_build()
     package, etcd = servers.FOLDERS[build], process.etcd37()
-    tools = {
-        "etcdctl": [peers.ETCDCTL_3_7],
-        "kvorumctl": [servers.python_of(package), "-P", "-c", _KVORUMCTL],
-    }
+    python = Path(servers.python_of(package))
+    kvorumctl = (
+        [python.with_name("kvorumctl")] if build == servers.COMPILED else [python, "-P", "-c", _KVORUMCTL]
+    )
+    tools = {"etcdctl": [peers.ETCDCTL_3_7], "kvorumctl": kvorumctl}
     about = report.about("bench.commands", "etcd 3.7 as the server", build=build)
     with TemporaryDirectory() as folder, forming(Path(folder), [etcd], ["--unsafe-no-fsync"]) as cluster:
         words = [f"--endpoints={cluster.wait_leader().endpoint}", "put", "key", "value"]
