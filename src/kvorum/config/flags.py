@@ -20,9 +20,9 @@ from kvorum.base.golang import (
     parse_uint,
     quote,
 )
-from kvorum.config.typos import flag_hint
 lazy from kvorum.base.urls import Url, parse_urls
 lazy from kvorum.config.feature_gates import parse_gates
+lazy from kvorum.config.typos import flag_hint
 
 BOOL: Final = "bool"
 UINT: Final = "uint"

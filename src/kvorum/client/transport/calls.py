@@ -39,7 +39,6 @@ class SingleCall(ClientCall):
     assembled = message
 
     def ended(self, end: End) -> None:
-        """Wake the caller."""
         if not self.future.done():
             self.future.set_result(end)
 
@@ -49,7 +48,6 @@ class ClientStream(ClientCall):
     """A call with any number of messages in both directions, for one reader."""
 
     __slots__ = (
-        "_connection",
         "_counted_bytes",
         "_counted_since",
         "_end",
@@ -57,6 +55,7 @@ class ClientStream(ClientCall):
         "_messages",
         "_reader",
         "_writer",
+        "connection",
         "on_error",
         "responses",
     )
@@ -64,7 +63,7 @@ class ClientStream(ClientCall):
     def __init__(self, connection: MemberConnection, max_message_bytes: int) -> None:
         super().__init__(max_message_bytes)
         self._loop: Final = asyncio.get_running_loop()
-        self._connection: Final = connection
+        self.connection: Final = connection
         self._messages: Final[deque[bytes]] = deque()
         self._end: End | None = None
         self.on_error: Callable[[MemberConnection, End], End] | None = None
@@ -76,13 +75,9 @@ class ClientStream(ClientCall):
         self._reader: asyncio.Future[None] | None = None
         self._writer: asyncio.Future[None] | None = None
 
-    @property
-    def connection(self) -> MemberConnection:
-        return self._connection
-
     def write(self, message: bytes) -> None:
         """Send a message. After the end of the call, this does nothing."""
-        self._connection.send(self, message)
+        self.connection.send(self, message)
 
     async def drained(self) -> None:
         """Wait until the member has room for all that was written, or the call has ended.
@@ -99,19 +94,19 @@ class ClientStream(ClientCall):
 
     def finish(self) -> None:
         """Tell the member that no further message follows."""
-        self._connection.finish(self)
+        self.connection.finish(self)
 
     def cancel(self) -> None:
         """End the call. Its reader gets the messages that have arrived, and then an end without error."""
-        self._connection.cancel(self)
+        self.connection.cancel(self)
         if self._end is None:
             self.ended(End(OK, ""))
 
     def abandon(self) -> None:
         """End the call, from any thread, because nothing refers to its reader any more."""
-        if not sys.is_finalizing() and not self._connection.inherited:
+        if not sys.is_finalizing() and not self.connection.inherited:
             with suppress(RuntimeError):  # the loop is closed already
-                self._loop.call_soon_threadsafe(self._connection.cancel, self)
+                self._loop.call_soon_threadsafe(self.connection.cancel, self)
 
     async def read(self) -> bytes | None:
         """Return the next message, or None at the end of the call.
@@ -125,7 +120,7 @@ class ClientStream(ClientCall):
         if self._messages:
             message = self._messages.popleft()
             self._widen_if_fast(len(message))
-            self._connection.read(self, len(message))
+            self.connection.read(self, len(message))
             return message
         assert self._end is not None
         if self._end.code != OK:
@@ -154,13 +149,12 @@ class ClientStream(ClientCall):
     def ended(self, end: End) -> None:
         """Let the reader see the end, after the messages."""
         if self.on_error is not None and end.code != OK:
-            end = self.on_error(self._connection, end)
+            end = self.on_error(self.connection, end)
         self._end = end
         self._wake()
         self.sent()
 
     def sent(self) -> None:
-        """Wake the writer."""
         if self._writer is not None and not self._writer.done():
             self._writer.set_result(None)
 
@@ -171,7 +165,7 @@ class ClientStream(ClientCall):
             self._counted_since, self._counted_bytes = now, 0
         self._counted_bytes += size
         if self._counted_bytes >= limits.BULK_BYTES_PER_SECOND and not self._messages:
-            self._connection.engine.widen(self)
+            self.connection.engine.widen(self)
 
     def _wake(self) -> None:
         if self._reader is not None and not self._reader.done():

@@ -37,6 +37,9 @@ _BAD_CERTIFICATE_ALERT: Final = b"\x15\x03\x03\x00\x02\x02\x2a"
 """A record with this fatal alert (RFC 8446 section 6). A client sends it before it encrypts anything."""
 NO_TLS: Final = "the member does not use https on this port; use http://, without certificates"
 
+type _Context = ssl.SSLContext | None
+"""A NamedTuple evaluates its annotations, but not an alias. So a command without TLS need not load ssl."""
+
 
 @final
 class TlsRequiredError(OSError):
@@ -47,7 +50,7 @@ class TlsRequiredError(OSError):
 class ConnectionOptions(NamedTuple):
     """How to connect, and how long a member may be silent during a call."""
 
-    context: ssl.SSLContext | None = None
+    context: _Context = None
     """For endpoints whose URL asks for TLS, and for those without a scheme."""
     server_name: str = ""
     """The name that the member's certificate must have. Empty means the endpoint's host."""
@@ -56,7 +59,7 @@ class ConnectionOptions(NamedTuple):
     keepalive_timeout_seconds: float = KEEPALIVE_TIMEOUT_SECONDS
     keepalive_without_calls: bool = False
     """Whether to send PINGs also while there are no calls. etcd refuses them by default."""
-    latest_context: Callable[[], Awaitable[ssl.SSLContext | None]] | None = None
+    latest_context: Callable[[], Awaitable[_Context]] | None = None
     """Returns the context of each new connection, in place of ``context``, if its files can change."""
 
 
@@ -310,7 +313,6 @@ class MemberConnection(asyncio.Protocol):
             self._flush_replies()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """End all calls."""
         self._transport = None
         self._closed.set()
         if str(getattr(exc, "reason", "")).endswith("_ALERT_CERTIFICATE_REQUIRED"):
@@ -322,15 +324,12 @@ class MemberConnection(asyncio.Protocol):
         self.engine.set_paused(True)
 
     def resume_writing(self) -> None:
-        """Continue to send."""
         self.engine.set_paused(False)
         self._flush_soon()
 
     # -- within --------------------------------------------------------------------------------------------
 
-    async def _connect(
-        self, host: str | forward_proxy.Proxy, context: ssl.SSLContext | None, name: str | None
-    ) -> None:
+    async def _connect(self, host: str | forward_proxy.Proxy, context: _Context, name: str | None) -> None:
         """Open the transport, which includes the handshake if there is a ``context``."""
         address, loop = self.address, self._loop
         if address.path and context is None:

@@ -347,12 +347,8 @@ class ClientSession:
     ) -> ClientStream:
         """Open a stream. ``timeout_seconds`` is for the connection and the login.
 
-        Args:
-            method: As in ``call``.
-            timeout_seconds: The longest time, or None for no limit.
-            require_leader: Make the member end the stream when it loses its leader.
-            endpoint: The member to call, or None for any.
-            channel: The connections to use, if not those of all calls.
+        With ``require_leader``, the member ends the stream when it loses its leader. ``channel`` has the
+        connections to use, if not those of all calls. The other arguments are as in ``call``.
 
         Raises:
             EtcdError: No member responds in time, or authentication failed.

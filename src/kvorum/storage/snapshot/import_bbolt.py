@@ -17,8 +17,7 @@ the message, would lack the entries in between. The file may be at an earlier po
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from kvorum.base.tables import CLUSTER_TABLE, V2_MEMBERS_KEY
 from kvorum.raft.codec import encode_conf_state
@@ -48,8 +47,7 @@ IMPORT_ERRORS: Final = (BboltError, SchemaError, TreeError, BackendError, OSErro
 """The errors that ``import_database`` raises for an unusable file."""
 
 
-@dataclass(frozen=True)
-class ImportResult:
+class ImportResult(NamedTuple):
     records: int
     unknown_buckets: tuple[bytes, ...]
     """Buckets that Kvorum does not know and that were skipped."""
@@ -62,7 +60,7 @@ def import_database(
     target: str,
     position: SnapshotPosition | None,
     v2: bytes | CommittedReader,
-    count: Callable[[int], None] = lambda _: None,
+    count: Callable[[int], None] | None = None,
 ) -> ImportResult:
     """Create the database ``target`` from the bbolt file ``source``.
 
@@ -84,9 +82,11 @@ def import_database(
         if position is not None and found.index > position.index:
             raise SchemaError(f"{source} is at index {found.index}, its message at {position.index}")
         tables = read_v2(reader) if position is None and v2 == b"" else {}
-        tables |= {name: from_etcd(name, _counting(reader.records(name), count)) for name in BUCKETS}
+        for name in BUCKETS:
+            records = reader.records(name)
+            tables[name] = from_etcd(name, records if count is None else _counting(records, count))
         written = write_database(target, reader.size_bytes, tables.items(), position, v2)
-        return replace(written, unknown_buckets=tuple(name for name in reader.buckets if name not in tables))
+        return written._replace(unknown_buckets=tuple(name for name in reader.buckets if name not in tables))
 
 
 def write_database(

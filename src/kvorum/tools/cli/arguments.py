@@ -13,10 +13,10 @@ from typing import Any, Final, final
 
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, MIN_INT64, quote
 from kvorum.config.flags import BOOL, LIST, Flag
-from kvorum.config.stray_text import stray_text_warnings
-from kvorum.config.typos import character_hint, flag_hint
 from kvorum.telemetry.redaction import HIDDEN
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+lazy from kvorum.config.stray_text import stray_text_warnings
+lazy from kvorum.config.typos import character_hint, flag_hint
 lazy from kvorum.telemetry.logging import Logger
 
 HELP_FLAGS = ("-h", "--help")

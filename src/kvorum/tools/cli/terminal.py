@@ -61,7 +61,7 @@ class ProgressLine:
     def __init__(
         self, what: str, total: int = 0, form: Callable[[int], str] = str, *, is_hidden: bool = False
     ) -> None:
-        self._is_hidden: Final = is_hidden
+        self.is_shown: Final = is_terminal(sys.stderr) and not is_hidden
         self.total = total
         self.done = 0
         self._what: Final = what
@@ -71,7 +71,7 @@ class ProgressLine:
         self._lock: Final = threading.Lock()
 
     def __enter__(self) -> ProgressLine:
-        if is_terminal(sys.stderr) and not self._is_hidden:
+        if self.is_shown:
             self._drawing.start()
         return self
 

@@ -13,13 +13,13 @@ from typing import Any, NamedTuple
 
 from kvorum.config.flags import BOOL, Flag
 from kvorum.runtime import garbage
-from kvorum.runtime.system.process_name import show_command_line
 from kvorum.runtime.system.standard_streams import open_standard_streams
 from kvorum.telemetry.redaction import HIDDEN, without_credentials, without_secrets
 from kvorum.tools.cli.arguments import CommandNode, ParsedCommand, find_command, parse, values_of
 from kvorum.tools.cli.completion import COMPLETE, candidates
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import coloured, harmless_text
+lazy from kvorum.runtime.system.process_name import show_command_line
 lazy from kvorum.tools.cli.help import help_of
 
 type Options = Callable[[], Sequence[Flag]]

@@ -113,7 +113,7 @@ class Client:
                 self._malformed.append(f"{endpoint}: {error}")
         self.addresses: Final = tuple(addresses)
         options = ConnectionOptions(
-            _tls_context(settings, tuple(addresses)),
+            _tls_context(settings, self.addresses),
             settings.server_name,
             settings.dial_timeout.seconds,
             max(_SHORTEST_KEEPALIVE_SECONDS, settings.keepalive_time.seconds),
@@ -121,7 +121,7 @@ class Client:
         )
         self._session: Final = ClientSession(
             ClientSettings(
-                tuple(addresses),
+                self.addresses,
                 options,
                 settings.user,
                 settings.password,
@@ -197,13 +197,8 @@ class Client:
     ) -> ResponseStream[R]:
         """Open a stream to the first reachable endpoint, within ``--command-timeout``.
 
-        Args:
-            method: As in ``call``.
-            request: The first request.
-            response: The class of the responses.
-            several: Whether more requests can follow.
-            timeout_seconds: Longest time for the responses to the first request, or None for no limit.
-            require_leader: Make the member end the stream when it loses its leader.
+        With ``several``, more requests can follow. ``timeout_seconds`` limits the responses to the first one.
+        With ``require_leader``, the member ends the stream when it loses its leader.
 
         Raises:
             CallError: No endpoint was reachable in time.

@@ -7,7 +7,7 @@ behaviour: etcdctl ``command/printer*.go``.
 """
 
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple, final
+from typing import Final, NamedTuple, final
 
 from google.protobuf.message import Message
 
@@ -270,19 +270,16 @@ class JsonPrinter(Printer):
             | ({"error": item.error} if item.error else {})
             for item in healths
         ]
-        self._list(form)
+        self._json(form)
 
     def statuses(self, statuses: Statuses) -> None:
-        self._list([{"Endpoint": name, "Status": to_plain(status)} for name, status in statuses])
+        self._json([{"Endpoint": name, "Status": to_plain(status)} for name, status in statuses])
 
     def hashes(self, hashes: Hashes) -> None:
-        self._list([{"Endpoint": name, "HashKV": to_plain(answer)} for name, answer in hashes])
-
-    def _list(self, items: list[dict[str, Any]]) -> None:
-        self._json(items or None)  # Go prints an empty list as null
+        self._json([{"Endpoint": name, "HashKV": to_plain(answer)} for name, answer in hashes])
 
     def _json(self, value: object) -> None:
-        self.line(json_text(value))
+        self.line(json_text(None if value == [] else value))  # Go prints an empty list as null
 
 
 @final

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 lazy import asyncio
 
 from crc32c import crc32c
@@ -35,6 +35,7 @@ from kvorum.config.typos import member_name_problem
 from kvorum.member.migrate import new_cluster
 from kvorum.member.start import skip_request
 from kvorum.member.start.initial_cluster import JoinError, initial_members
+from kvorum.runtime import garbage
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.runtime.system.platforms import require_64_bits
 from kvorum.state.apply.revision_skip import BUMP, UNSKIPPED_BELOW
@@ -64,8 +65,7 @@ class BackupError(Exception):
     """The file is not a backup, or cannot be restored with these flags."""
 
 
-@dataclass(frozen=True)
-class BackupStatus:
+class BackupStatus(NamedTuple):
     """The output of ``etcdutl snapshot status``, under its names."""
 
     hash: int
@@ -266,10 +266,11 @@ class Restore:
             as_bbolt(self.source, target.parent) as source,
             ProgressLine("Restoring", source.stat().st_size, human_bytes) as progress,
         ):
-            import_database(str(source), str(target), None, b"", progress.add)
+            import_database(str(source), str(target), None, b"", progress.add if progress.is_shown else None)
         return ""
 
     def _make_new_cluster(self, path: str, members: Sequence[MemberInfo]) -> None:
+        garbage.freeze(None)  # a store begins with a collection, which would scan all imported modules
         store = Store.open(path, clock=time.monotonic, with_keys=False)
         try:
             last = store.revision

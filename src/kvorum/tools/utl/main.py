@@ -3,59 +3,58 @@
 Each command imports its own modules, because those of all commands would take longer than a small restore.
 """
 
-import json
 import os
 import shlex
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import asdict, replace
 from pathlib import Path
 from time import time_ns
 from typing import Any, Final
+lazy import json
+lazy from dataclasses import asdict, replace
 
 from kvorum import ETCD_VERSION, __version__
-from kvorum.base.go_json import json_text
 from kvorum.base.golang import human_bytes
 from kvorum.base.presence import exists, is_dir, is_file
-from kvorum.base.urls import parse_urls
 from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
-from kvorum.features.archive.errors import ArchiveError
-from kvorum.member.migrate.member_folders import TakeoverError
-from kvorum.member.migrate.new_cluster import BumpError
 from kvorum.runtime.system.platforms import AddressSpaceError, require_64_bits
 from kvorum.storage import layout
-from kvorum.storage.damage import DamageError
-from kvorum.storage.mvcc.errors import BackendError
-from kvorum.storage.mvcc.scan import CompactedError, FutureRevisionError
-from kvorum.storage.wal.errors import WalError
-from kvorum.telemetry.log_outputs import FdOutput
-from kvorum.telemetry.logging import CONSOLE, INFO, WARN, Logger, capture_standard_logging
 from kvorum.tools.cli.arguments import ParsedCommand
 from kvorum.tools.cli.completion import script
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine, coloured
-from kvorum.tools.cli.text_table import render
 from kvorum.tools.cli.tool import Command, Group, Tool, program_name
-from kvorum.tools.utl.backup import BackupError, MakeDatabase, Restore, read_backup
 from kvorum.tools.utl.cert.commands import CERT_COMMANDS
-from kvorum.tools.utl.datadir import DataDir, DataDirError
 from kvorum.tools.utl.examples import EXAMPLES
-from kvorum.tools.utl.piped_backup import backup_file, backup_name, is_piped
-from kvorum.tools.utl.reservation import describe, reserving
 from kvorum.tools.utl.setup.commands import HOST_COMMANDS, use_service
+lazy from kvorum.base.go_json import json_text
+lazy from kvorum.base.urls import parse_urls
 lazy from kvorum.config.settings import ConfigError
 lazy from kvorum.features.archive.catalogue import Target
+lazy from kvorum.features.archive.errors import ArchiveError
 lazy from kvorum.features.archive.names import cluster_of
+lazy from kvorum.member.migrate.member_folders import TakeoverError
+lazy from kvorum.member.migrate.new_cluster import BumpError
+lazy from kvorum.storage.damage import DamageError
+lazy from kvorum.storage.mvcc.errors import BackendError
+lazy from kvorum.storage.mvcc.scan import CompactedError, FutureRevisionError
+lazy from kvorum.storage.wal.errors import WalError
+lazy from kvorum.telemetry.log_outputs import FdOutput
+lazy from kvorum.telemetry.logging import CONSOLE, INFO, WARN, Logger, capture_standard_logging
+lazy from kvorum.tools.cli.text_table import render
 lazy from kvorum.tools.cli.typed_time import parse_time
 lazy from kvorum.tools.utl import archive, prune
+lazy from kvorum.tools.utl.backup import BackupError, MakeDatabase, Restore, read_backup
 lazy from kvorum.tools.utl.convert import convert_directory, convert_to_etcd
+lazy from kvorum.tools.utl.datadir import DataDir, DataDirError
 lazy from kvorum.tools.utl.directory_backup import back_up_directory
 lazy from kvorum.tools.utl.dump_keys import Selection, dump_history, dump_keys
 lazy from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
 lazy from kvorum.tools.utl.maintenance import check_migration, defragment, hash_file
-lazy from kvorum.tools.utl.prune import prune_options
+lazy from kvorum.tools.utl.piped_backup import backup_file, backup_name, is_piped
 lazy from kvorum.tools.utl.repair.command import repair_options, run_repair
+lazy from kvorum.tools.utl.reservation import describe, reserving
 lazy from kvorum.tools.utl.setup import recovery
 lazy from kvorum.tools.utl.status import read_status
 lazy from kvorum.tools.utl.stopped_member import check_log_alone, stopped_member
@@ -64,23 +63,18 @@ lazy from kvorum.tools.utl.verify import verify_data_dir
 type Words = Sequence[str]
 type Params = Mapping[str, Any]
 
-_TROUBLE: Final = (
-    AddressSpaceError,
-    ArchiveError,
-    DataDirError,
-    BackupError,
-    BumpError,
-    TakeoverError,
-    BackendError,
-    WalError,
-    DamageError,
-)
 _LATEST: Final = "latest"
 _JOINS_LATER: Final = (
     "this member is not among the voters of the restored cluster, so it will join that at its start"
 )
 _COMPACTED: Final = "mvcc: required revision has been compacted"
 _FUTURE: Final = "mvcc: required revision is a future revision"
+_STOPPED_DIR: Final = Flag("data-dir", STRING, "", "the directory of a stopped member (required)")
+_IDENTITY: Final = Flag("archive-identity", LIST, "", "files with age secret keys, for an encrypted archive")
+_BUMP_HELP: Final = (
+    "skip exactly so many revisions; 0 reuses them, as etcd does  [all that may have been used]"
+)
+_BUMP: Final = Flag("bump-revision", UINT, "", _BUMP_HELP)
 
 
 def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int | None:
@@ -106,11 +100,23 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int 
             require_64_bits()  # before they write anything; the others fail if they open a database
         with _reservation(command, line, params):
             return command.run(line.words, params)
+    except CtlError, KeyboardInterrupt:
+        raise  # without importing the errors below
     except CompactedError:
         raise CtlError(EXIT_ERROR, _COMPACTED) from None
     except FutureRevisionError:
         raise CtlError(EXIT_ERROR, _FUTURE) from None
-    except _TROUBLE as error:
+    except (
+        AddressSpaceError,
+        ArchiveError,
+        DataDirError,
+        BackupError,
+        BumpError,
+        TakeoverError,
+        BackendError,
+        WalError,
+        DamageError,
+    ) as error:
         raise CtlError(EXIT_ERROR, str(error)) from None
     except OSError as error:
         name = f"open {error.filename}: " if error.filename else ""
@@ -205,7 +211,6 @@ def _only(params: Params, *formats: str) -> bool:
 
 
 def _status(words: Words, params: Params) -> None:
-    """Print revision, keys, size, hash and log indexes of a member."""
     status = read_status(_data_dir(_path(words), params))
     shown = asdict(status)
     names = [name.replace("_", " ") for name in shown]
@@ -242,12 +247,7 @@ def _verify(words: Words, params: Params) -> int:
     return 0
 
 
-def _repair_options() -> list[Flag]:
-    return repair_options()
-
-
 def _repair(words: Words, params: Params) -> None:
-    """Write a new directory from a damaged one."""
     data = _data_dir(_path(words), params)
     _required(params, "out")
     run_repair(data, params, as_json=_only(params, "simple", "json"))
@@ -317,13 +317,8 @@ def _hashkv(words: Words, params: Params) -> None:
     values = dict(zip(("hash", "hashRevision", "compactRevision"), numbers, strict=True))
     if params["write_out"] == "json":  # scripts also use the names of ``endpoint hashkv``
         values |= {"hash_revision": result.hash_revision, "compact_revision": result.compact_revision}
-    _show(
-        params,
-        values,
-        ("Hash", "Hash revision", "Compact revision"),
-        ("hash", "hash revision", "compact revision"),
-        [str(number) for number in numbers],
-    )
+    labels = ("Hash", "Hash revision", "Compact revision")
+    _show(params, values, labels, labels, [str(number) for number in numbers])
 
 
 def _existing(path: Path) -> Path:
@@ -332,16 +327,11 @@ def _existing(path: Path) -> Path:
     return path
 
 
-def _of_data_dir(help_text: str) -> Flag:
-    return Flag("data-dir", STRING, "", help_text)
-
-
 def _defrag_options() -> list[Flag]:
-    return [_of_data_dir("the directory of a stopped member (required)"), *_directory_options()]
+    return [_STOPPED_DIR, *_directory_options()]
 
 
 def _defrag(words: Words, params: Params) -> None:
-    """Free the disk space of deleted data."""
     _required(params, "data-dir")
     path = params["data_dir"]
     try:
@@ -354,7 +344,7 @@ def _defrag(words: Words, params: Params) -> None:
 
 def _migrate_options() -> list[Flag]:
     return [
-        _of_data_dir("the directory of a stopped member (required)"),
+        _STOPPED_DIR,
         Flag("target-version", STRING, "", "release of etcd, such as 3.6 (required)"),
         Flag("force", BOOL, "false", "no effect"),
     ]
@@ -368,7 +358,7 @@ def _migrate(words: Words, params: Params) -> None:
 
 def _convert_options() -> list[Flag]:
     return [
-        _of_data_dir("the directory of a stopped member (required)"),
+        _STOPPED_DIR,
         *_directory_options(),
         Flag("to-etcd", BOOL, "false", "convert a member of Kvorum to one of etcd"),
         Flag("without-v2", BOOL, "false", "with --to-etcd, accept that etcd 3.7 discards the v2 keys"),
@@ -378,7 +368,6 @@ def _convert_options() -> list[Flag]:
 
 
 def _convert(words: Words, params: Params) -> None:
-    """Convert the directory of a stopped etcd member for Kvorum, or the reverse."""
     in_place = params["to_etcd"] and not params["out"] and not params["out_wal_dir"]
     _required(params, "data-dir", *(() if in_place else ("out",)))
     source, out = Path(params["data_dir"]), Path(params["out"])
@@ -406,29 +395,23 @@ def _convert_to_etcd(data: DataDir, out: Path | None, params: Params) -> None:
 # --- backups ------------------------------------------------------------------------------------------------
 
 
-def _bump_option() -> Flag:
-    text = "skip exactly so many revisions; 0 reuses them, as etcd does  [all that may have been used]"
-    return Flag("bump-revision", UINT, "", text)
-
-
 def _bump(params: Params) -> int | None:
     return None if params["bump_revision"] == "" else int(params["bump_revision"])
 
 
 def _backup_options() -> list[Flag]:
     return [
-        _of_data_dir("the directory of a running or stopped member (required)"),
+        Flag("data-dir", STRING, "", "the directory of a running or stopped member (required)"),
         *_directory_options(),
         Flag("backup-dir", STRING, "", "the directory to create (required)"),
         Flag("backup-wal-dir", STRING, "", "a separate directory for the new WAL"),
         Flag("peer-urls", STRING, "", "the new member's peer URLs, needed if the old one was removed"),
         Flag("with-v3", BOOL, "true", "include the data of the v3 API"),
-        _bump_option(),
+        _BUMP,
     ]
 
 
 def _backup(words: Words, params: Params) -> None:
-    """Copy a member with its v2 keys into the directory of a new cluster."""
     _required(params, "backup-dir", "data-dir")
     data, out = DataDir(Path(params["data_dir"]), params["wal_dir"]), Path(params["backup_dir"])
     try:
@@ -443,14 +426,12 @@ def _backup(words: Words, params: Params) -> None:
 
 
 def _snapshot_status(words: Words, params: Params) -> None:
-    """Print a backup's hash, revision, keys and size."""
-    problem = "snapshot status requires exactly one argument"
-    _path(words, problem, EXIT_BAD_ARGUMENTS)
+    _path(words, "snapshot status requires exactly one argument", EXIT_BAD_ARGUMENTS)
     with backup_file(words[0]) as source:
         shown = read_backup(_existing(source))
     _show(
         params,
-        asdict(shown),
+        shown._asdict(),
         ("Hash", "Revision", "Keys", "Size", "Version"),
         ("hash", "revision", "total keys", "total size", "version"),
         (
@@ -465,14 +446,14 @@ def _snapshot_status(words: Words, params: Params) -> None:
 
 def _restore_options() -> list[Flag]:
     return [
-        _of_data_dir("the directory to create  [NAME.etcd]"),
+        Flag("data-dir", STRING, "", "the directory to create  [NAME.etcd]"),
         Flag("wal-dir", STRING, "", "a separate directory for the new WAL"),
         Flag("name", STRING, "default", "this member's name"),
         Flag("initial-cluster", STRING, "default=http://localhost:2380", "all members of the new cluster"),
         Flag("initial-cluster-token", STRING, "etcd-cluster", "a name for the new cluster"),
         Flag("initial-advertise-peer-urls", STRING, "http://localhost:2380", "this member's peer URLs"),
         Flag("skip-hash-check", BOOL, "false", "accept a file without a checksum, such as a member's db"),
-        _bump_option(),
+        _BUMP,
         Flag("mark-compacted", BOOL, "true", "mark the revisions before a bump as compacted, as it requires"),
         Flag("initial-memory-map-size", UINT, "0", "no effect"),
     ]
@@ -521,22 +502,14 @@ def _archive_list(words: Words, params: Params) -> None:
     archive.print_list(_url(words), as_json=_only(params, "simple", "json"))
 
 
-def _identity_options() -> list[Flag]:
-    return [Flag("archive-identity", LIST, "", "files with age secret keys, for an encrypted archive")]
-
-
 def _archive_verify_options() -> list[Flag]:
     drill = "also restore into TMPDIR, and compare the result with a hash that the cluster recorded"
-    return [Flag("restore", BOOL, "false", drill), *_identity_options()]
+    return [Flag("restore", BOOL, "false", drill), _IDENTITY]
 
 
 def _archive_verify(words: Words, params: Params) -> int:
     as_json, keys = _only(params, "simple", "json"), params["archive_identity"]
     return 0 if archive.print_check(_url(words), keys, as_json=as_json, restores=params["restore"]) else 1
-
-
-def _prune_options() -> list[Flag]:
-    return prune_options()
 
 
 def _archive_prune(words: Words, params: Params) -> int:
@@ -547,7 +520,7 @@ def _moment_options() -> list[Flag]:
     return [
         Flag("to-revision", UINT, "", "restore the last state with this revision  [the last change]"),
         Flag("to-time", STRING, _LATEST, "stop at this time, such as '2026-12-29 10:15' or '10 minutes ago'"),
-        *_identity_options(),
+        _IDENTITY,
     ]
 
 
@@ -573,7 +546,6 @@ def _archive_restore_options() -> list[Flag]:
 
 
 def _archive_restore(words: Words, params: Params) -> None:
-    """Restore a moment and print the result."""
     file = params["snapshot_file"]
     if file and (params["data_dir"] or params["bump_revision"]):
         raise CtlError(EXIT_BAD_ARGUMENTS, "give --data-dir and --bump-revision when you restore the file")
@@ -598,7 +570,7 @@ def _host_restore_options() -> list[Flag]:
         *_moment_options(),
         Flag("initial-cluster", STRING, "", "all members of the new cluster  [those in the backup]"),
         Flag("initial-cluster-token", STRING, "", "a name for the new cluster  [derived from the backup]"),
-        _bump_option(),
+        _BUMP,
     ]
 
 
@@ -640,7 +612,6 @@ def _used_revisions(url: str, bump: int | None) -> list[tuple[int | None, int]]:
 
 
 def _version(words: Words, params: Params) -> None:
-    """Print the versions of etcdutl, the API and this program."""
     minor = ETCD_VERSION.rpartition(".")[0]
     print(f"etcdutl version: {ETCD_VERSION}\nAPI version: {minor}\nkvorumutl version: {__version__}")
 
@@ -668,7 +639,7 @@ TOOL: Final = Tool(
         _C("verify", "[DIRECTORY]", "Check all files, and say what to do about damage.", _verify,
            _directory_options),
         _C("repair", "DIRECTORY", "Repair the data of a member without peers, into a new directory.",
-           _repair, _repair_options),
+           _repair, lambda: repair_options()),
         _C("dump wal", "[DIRECTORY]", "Print the write-ahead log of a Kvorum or etcd member.", _dump_wal,
            _dump_wal_options),
         _C("dump keys", "[DIRECTORY]", "Print the keys and values.", _dump_keys, _dump_keys_options),
@@ -688,7 +659,7 @@ TOOL: Final = Tool(
         _C("archive verify", "[URL]", "Read all files, and name those that are damaged.", _archive_verify,
            _archive_verify_options),
         _C("archive prune", "URL", "Show or delete expired files, or old timelines.", _archive_prune,
-           _prune_options),
+           lambda: prune.prune_options()),
         _C("archive restore", "[URL]", "Restore a data directory or a backup to a point in time.",
            _archive_restore, _archive_restore_options),
         *CERT_COMMANDS,
@@ -701,6 +672,7 @@ TOOL: Final = Tool(
     options=_common_options,
     call=_call,
     examples=EXAMPLES,
+    brief_commands=("snapshot",),
 )  # fmt: skip
 main: Final = TOOL.main
 

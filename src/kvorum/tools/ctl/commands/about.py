@@ -12,7 +12,6 @@ lazy from kvorum.tools.ctl.commands.keys import Params, Words
 
 
 def run_version(session: Session, words: Words, params: Params) -> None:
-    """Print the versions of etcdctl, the API and this program."""
     minor = ETCD_VERSION.rpartition(".")[0]
     print(f"etcdctl version: {ETCD_VERSION}\nAPI version: {minor}\nkvorumctl version: {__version__}")
 

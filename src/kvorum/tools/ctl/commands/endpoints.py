@@ -24,7 +24,6 @@ from kvorum.tools.ctl.settings import Settings
 _ALARMS: Final = {pb.NOSPACE: "NOSPACE ", pb.CORRUPT: "CORRUPT "}
 _AT_ONCE: Final = 16
 
-
 ENDPOINT_FLAGS: Final = [Flag("cluster", BOOL, "false", "ask every member of the cluster")]
 """The flags that all ``endpoint`` commands have."""
 HASHKV_FLAGS: Final = [*ENDPOINT_FLAGS, Flag("rev", INT, "0", "hash up to this revision")]

@@ -8,7 +8,7 @@ import sys
 import time
 from base64 import b64encode
 from collections.abc import Callable, Iterator
-from contextlib import aclosing, contextmanager, suppress
+from contextlib import aclosing, contextmanager, nullcontext, suppress
 from typing import Final
 
 from kvorum.base.go_json import json_text
@@ -154,9 +154,11 @@ async def _may_have_changed(client: AsyncClient, keys: KeyRange, first: int, las
 def _compare(session: Session, revert: Revert, keys: KeyRange, params: Params) -> tuple[int, int]:
     """Plan the changes. Returns the old revision and the present one."""
     progress = ProgressLine("Comparing keys")
-    source = _from_archive if params["archive_url"] else _from_cluster
+    old = params["to_revision"]
+    from_cluster = nullcontext((old, revert.read(keys, old, progress)))
+    source = _from_archive(session, keys, params) if params["archive_url"] else from_cluster
     try:
-        with source(session, revert, keys, params, progress) as (old, old_keys), progress:
+        with source as (old, old_keys), progress:
             present = _header(session, keys).revision
             revert.plan(differences(old_keys, revert.read(keys, present, progress)))
     except CallError as error:
@@ -177,16 +179,8 @@ def _header(session: Session, keys: KeyRange) -> pb.ResponseHeader:
 
 
 @contextmanager
-def _from_cluster(
-    session: Session, revert: Revert, keys: KeyRange, params: Params, progress: ProgressLine
-) -> Iterator[tuple[int, Iterator[KeyValue]]]:
-    """Yield the old revision and its keys."""
-    yield params["to_revision"], revert.read(keys, params["to_revision"], progress)
-
-
-@contextmanager
 def _from_archive(
-    session: Session, revert: Revert, keys: KeyRange, params: Params, progress: ProgressLine
+    session: Session, keys: KeyRange, params: Params
 ) -> Iterator[tuple[int, Iterator[KeyValue]]]:
     """Yield the old revision and its keys."""
     if sys.platform != "win32":

@@ -92,8 +92,10 @@ def _text_of(line: dict[str, Any]) -> str:
     shown = [_keys_text(one) for one in keys[:_SHOWN_KEYS]]
     if more := len(keys) - len(shown) + line.get("more_keys", 0):
         shown.append(f"{more} more")
-    caller = [_field(name, line[name]) for name in _CALLER if name in line]
-    others = [_field(name, value) for name, value in line.items() if name not in (*_OWN_PLACES, *_CALLER)]
+    caller = [f"{name}={_word(line[name])}" for name in _CALLER if name in line]
+    others = [
+        f"{name}={_word(value)}" for name, value in line.items() if name not in (*_OWN_PLACES, *_CALLER)
+    ]
     result = _word(line.get("result")) + (f" {quote(line['error'])}" if "error" in line else "")
     parts = [
         _word(line["time"]),
@@ -104,10 +106,6 @@ def _text_of(line: dict[str, Any]) -> str:
         f"on {_word(line['logged_by'])}",
     ]
     return "  ".join(filter(None, parts))
-
-
-def _field(name: str, value: object) -> str:
-    return f"{name}={_word(value)}"
 
 
 def _word(value: object) -> str:

@@ -38,8 +38,9 @@ DU_FLAGS: Final = [Flag("limit", INT, "15", "maximum rows in each list"), _SEPAR
 
 def run_ls(session: Session, words: Words, params: Params) -> None:
     """Print the keys and branches directly below a prefix."""
-    branch, separator = _checked(session, words), os.fsencode(params["separator"])
-    pattern, is_json = os.fsencode(params["match"]), session.printer.format == "json"
+    is_json = session.require_format("simple", "json") == "json"
+    branch, separator = words[0] if words else b"", os.fsencode(params["separator"])
+    pattern = os.fsencode(params["match"])
     if separator and separator in pattern.removesuffix(separator):
         advice = f"give the part up to the last {quote(separator)} as the prefix"
         raise CtlError(EXIT_BAD_ARGUMENTS, f"--match applies to the names of one level; {advice}")
@@ -70,7 +71,7 @@ def run_ls(session: Session, words: Words, params: Params) -> None:
 
 def run_du(session: Session, words: Words, params: Params) -> None:
     """Print the largest prefixes and keys below a prefix. Without one, also print the other data."""
-    branch = _checked(session, words)
+    form, branch = session.require_format("simple", "json"), words[0] if words else b""
     if not 1 <= params["limit"] <= limits.SPACE_ROWS:
         raise CtlError(EXIT_BAD_ARGUMENTS, f"--limit must be from 1 to {limits.SPACE_ROWS}")
     client = session.client.for_recipes()
@@ -88,7 +89,7 @@ def run_du(session: Session, words: Words, params: Params) -> None:
         session.client.run(add_all(progress))
     space = survey.finish()
     others = () if branch else session.client.run(other_data.measure(client))
-    if session.printer.format == "json":
+    if form == "json":
         more = {"is_partial": is_partial, "other_data": [one._asdict() for one in others]}
         session.printer.line(json_text(described(space, _base64) | more))
     else:
@@ -122,12 +123,6 @@ def _print_space(space: Space, others: Sequence[other_data.OtherData], say: Call
             say(f"{'?' if size_bytes is None else human_bytes(size_bytes):>8}  {records:>8}  {kind}")
     if not space.has_history:
         say("\n" + _NO_HISTORY)
-
-
-def _checked(session: Session, words: Words) -> bytes:
-    """Return the prefix. Raises CtlError for bad arguments."""
-    session.require_format("simple", "json")
-    return words[0] if words else b""
 
 
 def _parts(session: Session, client: AsyncClient, branch: bytes) -> tuple[list[KeyRange], bool]:
