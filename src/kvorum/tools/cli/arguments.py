@@ -8,14 +8,15 @@ libraries, ``parse`` refuses the words that a command would ignore.
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
+from itertools import islice
 from typing import Any, Final, final
 
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, MIN_INT64, quote
 from kvorum.config.flags import BOOL, LIST, Flag
-from kvorum.config.stray_text import stray_text_warnings
-from kvorum.config.typos import character_hint, flag_hint
 from kvorum.telemetry.redaction import HIDDEN
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+lazy from kvorum.config.stray_text import stray_text_warnings
+lazy from kvorum.config.typos import character_hint, flag_hint
 lazy from kvorum.telemetry.logging import Logger
 
 HELP_FLAGS = ("-h", "--help")
@@ -84,7 +85,7 @@ def find_command(
         elif word.startswith("-") and len(word) > 1:
             rest.append(word)
             if takes_next(word, node):
-                rest += [next_word for next_word in [next(waiting, None)] if next_word is not None]
+                rest += islice(waiting, 1)
         elif node.commands:
             child = _child(node, word)
             # If the word is the value of a mistyped flag, a command follows, and ``parse`` names the flag.

@@ -9,7 +9,6 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from types import TracebackType
 from typing import Final, TextIO, final
 
 _FIRST_SECONDS: Final = 0.3
@@ -62,7 +61,7 @@ class ProgressLine:
     def __init__(
         self, what: str, total: int = 0, form: Callable[[int], str] = str, *, is_hidden: bool = False
     ) -> None:
-        self._is_hidden: Final = is_hidden
+        self.is_shown: Final = is_terminal(sys.stderr) and not is_hidden
         self.total = total
         self.done = 0
         self._what: Final = what
@@ -72,13 +71,11 @@ class ProgressLine:
         self._lock: Final = threading.Lock()
 
     def __enter__(self) -> ProgressLine:
-        if is_terminal(sys.stderr) and not self._is_hidden:
+        if self.is_shown:
             self._drawing.start()
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._ended.set()
         if self._drawing.ident is not None:
             self._drawing.join()

@@ -23,14 +23,12 @@ _OWN_PLACES: Final = frozenset(
 )
 _CALLER: Final = ("user", "certificate", "via")
 
-
-def audit_options() -> list[Flag]:
-    return [
-        Flag("prefix", BOOL, "false", "lines about all keys with this prefix"),
-        Flag("deletions", BOOL, "false", "only lines that delete keys"),
-        Flag("since", STRING, "", "only lines of the last 10m, 2h and so on, or since 2026-12-29T10:15:00Z"),
-        Flag("limit", INT, "20", "maximum number of lines"),
-    ]
+AUDIT_FLAGS: Final = [
+    Flag("prefix", BOOL, "false", "lines about all keys with this prefix"),
+    Flag("deletions", BOOL, "false", "only lines that delete keys"),
+    Flag("since", STRING, "", "only lines of the last 10m, 2h and so on, or since 2026-12-29T10:15:00Z"),
+    Flag("limit", INT, "20", "maximum number of lines"),
+]
 
 
 def run_audit(session: Session, words: Words, params: Params) -> None:
@@ -94,8 +92,10 @@ def _text_of(line: dict[str, Any]) -> str:
     shown = [_keys_text(one) for one in keys[:_SHOWN_KEYS]]
     if more := len(keys) - len(shown) + line.get("more_keys", 0):
         shown.append(f"{more} more")
-    caller = [_field(name, line[name]) for name in _CALLER if name in line]
-    others = [_field(name, value) for name, value in line.items() if name not in (*_OWN_PLACES, *_CALLER)]
+    caller = [f"{name}={_word(line[name])}" for name in _CALLER if name in line]
+    others = [
+        f"{name}={_word(value)}" for name, value in line.items() if name not in (*_OWN_PLACES, *_CALLER)
+    ]
     result = _word(line.get("result")) + (f" {quote(line['error'])}" if "error" in line else "")
     parts = [
         _word(line["time"]),
@@ -106,10 +106,6 @@ def _text_of(line: dict[str, Any]) -> str:
         f"on {_word(line['logged_by'])}",
     ]
     return "  ".join(filter(None, parts))
-
-
-def _field(name: str, value: object) -> str:
-    return f"{name}={_word(value)}"
 
 
 def _word(value: object) -> str:

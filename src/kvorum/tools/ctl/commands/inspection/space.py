@@ -18,7 +18,7 @@ from kvorum.diagnosis.readable import certificate_user, intersection, readable_p
 from kvorum.diagnosis.space import Space, Survey, Usage, described, measure
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
-from kvorum.tools.ctl.commands.keys import Params, Words
+from kvorum.tools.ctl.commands.keys import Params, Words, text_of
 from kvorum.tools.ctl.session import Session
 
 _SHOWN_KEY_BYTES: Final = 200
@@ -29,39 +29,33 @@ _NO_HISTORY: Final = (
     "VERSIONS counts the changes since a key was created, also those that a compaction has removed."
 )
 
-
-def ls_options() -> list[Flag]:
-    return [Flag("match", STRING, "", "list only names that match this pattern, such as 'web-*'"), _SEPARATOR]
-
-
-def du_options() -> list[Flag]:
-    return [Flag("limit", INT, "15", "maximum rows in each list"), _SEPARATOR]
+LS_FLAGS: Final = [
+    Flag("match", STRING, "", "list only names that match this pattern, such as 'web-*'"),
+    _SEPARATOR,
+]
+DU_FLAGS: Final = [Flag("limit", INT, "15", "maximum rows in each list"), _SEPARATOR]
 
 
 def run_ls(session: Session, words: Words, params: Params) -> None:
     """Print the keys and branches directly below a prefix."""
-    branch, separator = _checked(session, words), os.fsencode(params["separator"])
-    pattern, is_json = os.fsencode(params["match"]), session.printer.format == "json"
+    is_json = session.require_format("simple", "json") == "json"
+    branch, separator = words[0] if words else b"", os.fsencode(params["separator"])
+    pattern = os.fsencode(params["match"])
     if separator and separator in pattern.removesuffix(separator):
         advice = f"give the part up to the last {quote(separator)} as the prefix"
         raise CtlError(EXIT_BAD_ARGUMENTS, f"--match applies to the names of one level; {advice}")
-    matches = re.compile(translate(_text(pattern) or "*")).match
+    matches = re.compile(translate(text_of(pattern) or "*")).match
     client = session.client.for_recipes()
     parts, is_partial = _parts(session, client, branch)
     parts = intersection(prefix(branch + re.split(rb"[*?[]", pattern)[0]), parts)
 
     def is_wanted(row: LevelRow) -> bool:
         name = row.key[len(branch) :]
-        return bool(matches(_text(name)) or (row.keys and matches(_text(name.removesuffix(separator)))))
-
-    listing = Level(client, branch, separator).rows(parts)
-
-    async def following() -> list[LevelRow] | None:
-        return await anext(listing, None)
+        return bool(matches(text_of(name)) or (row.keys and matches(text_of(name.removesuffix(separator)))))
 
     opening = b'{"is_partial":%b,"rows":[' % json_text(is_partial).encode()
     is_first = True
-    while (rows := session.client.run(following())) is not None:
+    for rows in session.client.iterate(Level(client, branch, separator).rows(parts)):
         for row in filter(is_wanted, rows):
             if is_json:
                 fields = {"key": _base64(row.key), "is_prefix": row.keys > 0, "keys": row.keys or 1}
@@ -77,7 +71,7 @@ def run_ls(session: Session, words: Words, params: Params) -> None:
 
 def run_du(session: Session, words: Words, params: Params) -> None:
     """Print the largest prefixes and keys below a prefix. Without one, also print the other data."""
-    branch = _checked(session, words)
+    form, branch = session.require_format("simple", "json"), words[0] if words else b""
     if not 1 <= params["limit"] <= limits.SPACE_ROWS:
         raise CtlError(EXIT_BAD_ARGUMENTS, f"--limit must be from 1 to {limits.SPACE_ROWS}")
     client = session.client.for_recipes()
@@ -95,7 +89,7 @@ def run_du(session: Session, words: Words, params: Params) -> None:
         session.client.run(add_all(progress))
     space = survey.finish()
     others = () if branch else session.client.run(other_data.measure(client))
-    if session.printer.format == "json":
+    if form == "json":
         more = {"is_partial": is_partial, "other_data": [one._asdict() for one in others]}
         session.printer.line(json_text(described(space, _base64) | more))
     else:
@@ -131,21 +125,11 @@ def _print_space(space: Space, others: Sequence[other_data.OtherData], say: Call
         say("\n" + _NO_HISTORY)
 
 
-def _checked(session: Session, words: Words) -> bytes:
-    """Return the prefix. Raises CtlError for bad arguments."""
-    session.require_format("simple", "json")
-    return words[0] if words else b""
-
-
 def _parts(session: Session, client: AsyncClient, branch: bytes) -> tuple[list[KeyRange], bool]:
     """Return the parts of a branch that the user may read, and whether others are missing."""
     user = session.settings.user or certificate_user(session.settings.cert)
     parts = session.client.run(readable_parts(client, user, prefix(branch)))
     return parts, parts != [prefix(branch)]
-
-
-def _text(data: bytes) -> str:
-    return data.decode("utf-8", "surrogateescape")
 
 
 def _base64(key: bytes) -> str:
@@ -154,7 +138,7 @@ def _base64(key: bytes) -> str:
 
 def _shown(key: bytes) -> str:
     """Return a key as it is, or in quotes if it has spaces or needs escapes."""
-    text = _text(key)
+    text = text_of(key)
     return text if text.isprintable() and " " not in text and '"' not in text else quote(key)
 
 
