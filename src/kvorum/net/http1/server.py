@@ -33,6 +33,7 @@ from kvorum.net.http1.uncompiled import ServedConnection
 from kvorum.net.priority_calls import PRIORITY_HTTP
 from kvorum.net.sockets import wait_or_abort
 from kvorum.runtime.memory import ConnectionPool, MemoryBudget, Pool
+from kvorum.runtime.timers import until_next_period
 from kvorum.telemetry.logging import Logger
 
 HTTP1_HALF_CLOSED_SECONDS: Final = 5.0
@@ -175,7 +176,7 @@ class HttpServer:
 
     def _sweep(self, loop: asyncio.AbstractEventLoop) -> None:
         self.now = loop.time()
-        self.sweeper = loop.call_later(self._sweep_seconds, self._sweep, loop)
+        self.sweeper = loop.call_later(until_next_period(loop, self._sweep_seconds), self._sweep, loop)
         busy = sum(connection.sweep(self.now) for connection in list(self.connections))
         if not busy:
             self._stop_sweeping()
