@@ -52,7 +52,7 @@ _ON_CHANGE: Final = """check_callbacks(callback, on_error, blocking=True)
         watch = self._portal.run(started(
             lambda: watch_for_callback(self._inner, keys, current, start_revision, previous, puts, deletes)
         ))
-        return Subscription._start(Watch.wrap(self._portal, watch), callback, on_error)"""
+        return Subscription(watch, callback, on_error)._start(Watch.wrap(self._portal, watch))"""
 """The callbacks of the blocking client run in threads, so ``subscription.py`` has both forms."""
 _NEXT_EVENT: Final = """if self._inner._events and self._portal.runs_by_itself:
             try:
@@ -176,18 +176,15 @@ def method(
         body += "\n        self._portal.close_unused = self._inner._close_unused"
         body += "\n        self._inner._session.portal = weakref.ref(self._portal)"
     elif name == "__enter__":
-        body = "self._inner._check_block()" if owner else "self._portal.enter(self._inner)"
-        body += "\n        return self"
+        body = "self._inner._check_block()\n        return self"
     elif name == "__exit__":
         head = "    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:\n"
         body = "self.close()" if owner else _LEAVING.get(class_name, "self._portal.leave(self._inner, error)")
     elif function.name == "__aiter__":
-        body = f"{inner}\n        return self"
+        body = "return self"
     elif name == "__next__":
         body = _NEXT_EVENT if class_name == "AsyncWatch" else ""
         body += f"return self._portal.next({inner}{undo})"
-    elif name == "__repr__":
-        body = 'return repr(self._inner).replace("Async", "", 1)'
     elif name.startswith("__") or f"{class_name}.{name}" in _DIRECT:
         body = f"return {inner}"
     else:
@@ -265,7 +262,7 @@ def module(name: str) -> str:
         text.append("from kvorum.client.watch import started")
         text.append("from kvorum.client.recipes.transaction import transact_blocking")
     text.append("from kvorum.client.interruptions.blocks import guarded, guarded_by")
-    text.append("from kvorum.client.threads.portal import Blocking, Portal\n")
+    text.append("from kvorum.client.threads.portal import Blocking, BlockingContext, Portal\n")
     for found in classes:
         source_module, base, by_hand = _BY_HAND.get(found.name, ("", "", ()))
         if base:
@@ -277,13 +274,13 @@ def module(name: str) -> str:
         if "__aexit__" in names:
             text.append('@guarded_by("close")' if owner else "@guarded")
         generic = type_parameters(found)
-        text.append(f"class {blocking(found.name)}{generic}({bases(found)}{base and ', '}{base}):")
+        text.append(f"class {blocking(found.name)}{generic}({bases(found, names)}{base and ', '}{base}):")
         text.append(docstring(found, source))
-        for item in (*found.body, *inherited_repr(found, tree)):
+        for item in found.body:
             if not isinstance(item, ast.FunctionDef | ast.AsyncFunctionDef):
                 continue
             is_private = item.name.startswith("_") and not item.name.endswith("__")
-            if not is_private and item.name not in by_hand and (owner or item.name != "__init__"):
+            if not is_private and item.name not in (*by_hand, *left_out(found.name, names)):
                 text.append(method(item, source, names, class_name=found.name))
     return "\n".join(text)
 
@@ -298,13 +295,12 @@ def include_core(client: ast.ClassDef, tree: ast.Module) -> None:
     client.bases.clear()
 
 
-def inherited_repr(found: ast.ClassDef, tree: ast.Module) -> list[ast.FunctionDef]:
-    """Return the ``__repr__`` that a class inherits from another one of its module, if any."""
-    names = set(map(ast.unparse, found.bases))
-    parents = [node for node in tree.body if isinstance(node, ast.ClassDef) and node.name in names]
-    methods = [item for node in (found, *parents) for item in node.body if isinstance(item, ast.FunctionDef)]
-    first = [item for item in methods if item.name == "__repr__"][:1]
-    return [item for item in first if item not in found.body]
+def left_out(class_name: str, names: Container[str]) -> list[str]:
+    """Return the methods that a blocking class inherits, or does not need."""
+    if class_name == CLIENT:
+        return ["__repr__"]
+    has_own_exit = "close" in names or class_name in _LEAVING
+    return ["__init__", "__repr__", "__aenter__", *([] if has_own_exit else ["__aexit__"])]
 
 
 def path_of(package: Path, module_name: str) -> Path:
@@ -312,10 +308,11 @@ def path_of(package: Path, module_name: str) -> Path:
     return package / f"{module_name.replace('.', '/')}.py"
 
 
-def bases(found: ast.ClassDef) -> str:
+def bases(found: ast.ClassDef, names: Container[str]) -> str:
     """Return the bases of a blocking class. They include ``Mapping`` and the like from the source."""
     own = [name for name in map(ast.unparse, found.bases) if not name.startswith("_")]
-    return ", ".join([f"Blocking[{found.name}{type_parameters(found)}]", *own])
+    base = "BlockingContext" if "__aexit__" in names and found.name != CLIENT else "Blocking"
+    return ", ".join([f"{base}[{found.name}{type_parameters(found)}]", *own])
 
 
 def blocking_import(node: ast.Import | ast.ImportFrom) -> str:

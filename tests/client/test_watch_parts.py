@@ -58,7 +58,7 @@ def test_the_reader_gets_only_the_progress_that_it_wants():
     assert [requests.is_due(stream) for _ in range(4)] == [True, True, False, True]
     requests.note_response()
     assert (requests.answers, requests.is_due(stream)) == (0, True)
-    requests.want()
+    requests.is_wanted = True
     requests.note_response()
     assert requests.answers == 1
 

@@ -10,6 +10,8 @@ from math import inf
 from operator import index
 from typing import Final, Literal, SupportsIndex, final
 
+from google.protobuf.message import Message
+
 from kvorum.client import limits
 from kvorum.client.errors import AuthenticationError, EtcdError, UnavailableError, error_of
 from kvorum.client.expiry import Ttl, grant
@@ -126,6 +128,19 @@ class _Service:
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {self._session.endpoints}>"
 
+    async def _read[R: Message](
+        self, method: str, request: Message, response: type[R], endpoint: str | None = None
+    ) -> R:
+        """Make a call that may be repeated at another member."""
+        return await self._session.call(
+            method, request, response, self._timeout, repeatable=True, endpoint=endpoint
+        )
+
+    async def _change(self, method: str, request: Message, endpoint: str | None = None) -> None:
+        """Make a call that must not be executed twice, and whose response says nothing."""
+        response = getattr(pb, type(request).__name__.replace("Request", "Response"))
+        await self._session.call(method, request, response, self._timeout, endpoint=endpoint)
+
 
 @final
 class AsyncMembers(_Service):
@@ -134,10 +149,7 @@ class AsyncMembers(_Service):
     async def list(self, *, serializable: bool = False) -> Sequence[ListedMember]:
         """Return all members. With ``serializable``, this needs no leader, but the list may be stale."""
         request = pb.MemberListRequest(linearizable=not serializable)
-        response = await self._session.call(
-            "Cluster/MemberList", request, pb.MemberListResponse, self._timeout, repeatable=True
-        )
-        return _members(response.members)
+        return _members((await self._read("Cluster/MemberList", request, pb.MemberListResponse)).members)
 
     async def add(self, peer_urls: str | Sequence[str], *, learner: bool = False) -> ListedMember:
         """Add a member, which you then have to start. A learner gets the data, but has no vote yet."""
@@ -147,18 +159,17 @@ class AsyncMembers(_Service):
 
     async def promote(self, member_id: int) -> None:
         """Promote a learner to a voting member."""
-        request = pb.MemberPromoteRequest(ID=member_id)
-        await self._session.call("Cluster/MemberPromote", request, pb.MemberPromoteResponse, self._timeout)
+        await self._change("Cluster/MemberPromote", pb.MemberPromoteRequest(ID=member_id))
 
     async def update(self, member_id: int, peer_urls: str | Sequence[str]) -> None:
         """Change the URLs at which the other members reach a member."""
-        request = pb.MemberUpdateRequest(ID=member_id, peerURLs=_urls(peer_urls))
-        await self._session.call("Cluster/MemberUpdate", request, pb.MemberUpdateResponse, self._timeout)
+        await self._change(
+            "Cluster/MemberUpdate", pb.MemberUpdateRequest(ID=member_id, peerURLs=_urls(peer_urls))
+        )
 
     async def remove(self, member_id: int) -> None:
         """Remove a member permanently."""
-        request = pb.MemberRemoveRequest(ID=member_id)
-        await self._session.call("Cluster/MemberRemove", request, pb.MemberRemoveResponse, self._timeout)
+        await self._change("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=member_id))
 
 
 def _urls(urls: str | Sequence[str]) -> Sequence[str]:
@@ -179,14 +190,7 @@ class AsyncMaintenance(_Service):
     async def status(self, endpoint: str | None = None) -> Status:
         """Return the status of a member."""
         endpoint = hidden_urls(endpoint)
-        found = await self._session.call(
-            "Maintenance/Status",
-            pb.StatusRequest(),
-            pb.StatusResponse,
-            self._timeout,
-            repeatable=True,
-            endpoint=endpoint,
-        )
+        found = await self._read("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse, endpoint)
         return Status(
             member_id=found.header.member_id,
             leader_id=found.leader,
@@ -213,17 +217,14 @@ class AsyncMaintenance(_Service):
 
     async def move_leader(self, member_id: int) -> None:
         """Make another member the leader."""
-        leader = pb.MoveLeaderRequest(targetID=member_id)
-        endpoint = await self._leader()
-        await self._session.call(
-            "Maintenance/MoveLeader", leader, pb.MoveLeaderResponse, self._timeout, endpoint=endpoint
+        await self._change(
+            "Maintenance/MoveLeader", pb.MoveLeaderRequest(targetID=member_id), await self._leader()
         )
 
     async def downgrade(self, version: str | None) -> None:
         """Enable a downgrade to a version such as ``3.6``, or cancel it with None. Needs etcd 3.6."""
         action = pb.DowngradeRequest.CANCEL if version is None else pb.DowngradeRequest.ENABLE
-        request = pb.DowngradeRequest(action=action, version=version)
-        await self._session.call("Maintenance/Downgrade", request, pb.DowngradeResponse, self._timeout)
+        await self._change("Maintenance/Downgrade", pb.DowngradeRequest(action=action, version=version))
 
     async def alarms(self) -> Sequence[Alarm]:
         """Return the alarms of all members."""
@@ -243,15 +244,8 @@ class AsyncMaintenance(_Service):
         """Return the hash of all keys up to a revision. Members with the same data have the same hash."""
         endpoint = hidden_urls(endpoint)
         check_not_negative("revision", revision)
-        response = await self._session.call(
-            "Maintenance/HashKV",
-            pb.HashKVRequest(revision=revision),
-            pb.HashKVResponse,
-            self._timeout,
-            repeatable=True,
-            endpoint=endpoint,
-        )
-        return response.hash
+        request = pb.HashKVRequest(revision=revision)
+        return (await self._read("Maintenance/HashKV", request, pb.HashKVResponse, endpoint)).hash
 
     def snapshot(self, endpoint: str | None = None, *, allow_stale: bool = False) -> AsyncIterator[bytes]:
         """Yield the pieces of a backup. ``kvorumutl snapshot restore`` restores it.
@@ -301,9 +295,7 @@ class AsyncMaintenance(_Service):
             connection = await session.channel.reach(endpoint, self._timeout)
             source = endpoint or connection.address.endpoint
             try:
-                await session.call(
-                    "KV/Range", read, pb.RangeResponse, self._timeout, repeatable=True, endpoint=source
-                )
+                await self._read("KV/Range", read, pb.RangeResponse, source)
             except UnavailableError, TimeoutError:
                 if endpoint or source in failed:
                     raise
@@ -364,26 +356,16 @@ class AsyncLeases(_Service):
 
     async def list(self) -> Sequence[int]:
         """Return the IDs of all leases. A member that is behind may not have the newest ones."""
-        response = await self._session.call(
-            "Lease/LeaseLeases",
-            pb.LeaseLeasesRequest(),
-            pb.LeaseLeasesResponse,
-            self._timeout,
-            repeatable=True,
-        )
+        response = await self._read("Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse)
         return [lease.ID for lease in response.leases]
 
     async def status(self, lease_id: SupportsIndex, *, keys: bool = False) -> LeaseStatus | None:
         """Return a lease's remaining time, and its keys if requested, or None if it no longer exists."""
         request = pb.LeaseTimeToLiveRequest(ID=index(lease_id), keys=keys)
-        found = await self._session.call(
-            "Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse, self._timeout, repeatable=True
-        )
-        return (
-            LeaseStatus(request.ID, found.grantedTTL, max(found.TTL, 0), tuple(found.keys))
-            if found.grantedTTL
-            else None
-        )
+        found = await self._read("Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
+        if not found.grantedTTL:
+            return None
+        return LeaseStatus(request.ID, found.grantedTTL, max(found.TTL, 0), tuple(found.keys))
 
     async def renew(self, lease_id: SupportsIndex) -> int:
         """Renew a lease once, and return its TTL. Raises LeaseNotFoundError if it no longer exists.
@@ -391,17 +373,14 @@ class AsyncLeases(_Service):
         The gRPC proxy of etcd cancels this call before its response.
         """
         request = pb.LeaseKeepAliveRequest(ID=index(lease_id))
-        response = await self._session.call(
-            "Lease/LeaseKeepAlive", request, pb.LeaseKeepAliveResponse, self._timeout, repeatable=True
-        )
+        response = await self._read("Lease/LeaseKeepAlive", request, pb.LeaseKeepAliveResponse)
         if response.TTL <= 0:
             raise error_of(ERR_LEASE_NOT_FOUND.code, ERR_LEASE_NOT_FOUND.message)
         return response.TTL
 
     async def revoke(self, lease_id: SupportsIndex) -> None:
         """Revoke a lease, and delete its keys. Raises LeaseNotFoundError if it no longer exists."""
-        request = pb.LeaseRevokeRequest(ID=index(lease_id))
-        await self._session.call("Lease/LeaseRevoke", request, pb.LeaseRevokeResponse, self._timeout)
+        await self._change("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=index(lease_id)))
 
 
 @final
@@ -410,36 +389,24 @@ class AsyncUsers(_Service):
 
     async def enable_auth(self) -> None:
         """Enable authentication. This needs a user ``root`` with the role ``root``."""
-        await self._session.call(
-            "Auth/AuthEnable", pb.AuthEnableRequest(), pb.AuthEnableResponse, self._timeout
-        )
+        await self._change("Auth/AuthEnable", pb.AuthEnableRequest())
 
     async def disable_auth(self) -> None:
         """Disable authentication."""
-        await self._session.call(
-            "Auth/AuthDisable", pb.AuthDisableRequest(), pb.AuthDisableResponse, self._timeout
-        )
+        await self._change("Auth/AuthDisable", pb.AuthDisableRequest())
 
     async def is_auth_enabled(self) -> bool:
         """Return whether authentication is enabled. Needs etcd 3.5."""
-        response = await self._session.call(
-            "Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse, self._timeout, repeatable=True
-        )
-        return response.enabled
+        return (await self._read("Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse)).enabled
 
     async def list(self) -> Sequence[str]:
         """Return the names of all users."""
-        response = await self._session.call(
-            "Auth/UserList", pb.AuthUserListRequest(), pb.AuthUserListResponse, self._timeout, repeatable=True
-        )
+        response = await self._read("Auth/UserList", pb.AuthUserListRequest(), pb.AuthUserListResponse)
         return list(response.users)
 
     async def roles(self, name: str) -> Sequence[str]:
         """Return the roles of a user."""
-        request = pb.AuthUserGetRequest(name=name)
-        response = await self._session.call(
-            "Auth/UserGet", request, pb.AuthUserGetResponse, self._timeout, repeatable=True
-        )
+        response = await self._read("Auth/UserGet", pb.AuthUserGetRequest(name=name), pb.AuthUserGetResponse)
         return list(response.roles)
 
     async def add(self, name: str, password: str | None) -> None:
@@ -449,12 +416,11 @@ class AsyncUsers(_Service):
             raise ValueError("the password is empty. For a user without a password, write add(name, None)")
         request = pb.AuthUserAddRequest(name=name, password=password or "")
         request.options.no_password = password is None
-        await self._session.call("Auth/UserAdd", request, pb.AuthUserAddResponse, self._timeout)
+        await self._change("Auth/UserAdd", request)
 
     async def remove(self, name: str) -> None:
         """Remove a user."""
-        request = pb.AuthUserDeleteRequest(name=name)
-        await self._session.call("Auth/UserDelete", request, pb.AuthUserDeleteResponse, self._timeout)
+        await self._change("Auth/UserDelete", pb.AuthUserDeleteRequest(name=name))
 
     async def change_password(self, name: str, password: str) -> None:
         """Change the password of a user."""
@@ -462,18 +428,15 @@ class AsyncUsers(_Service):
         if not password:
             raise ValueError("the password is empty or None. Write change_password(name, new_password)")
         request = pb.AuthUserChangePasswordRequest(name=name, password=password)
-        response = pb.AuthUserChangePasswordResponse
-        await self._session.call("Auth/UserChangePassword", request, response, self._timeout)
+        await self._change("Auth/UserChangePassword", request)
 
     async def grant(self, name: str, role: str) -> None:
         """Grant a role to a user."""
-        request = pb.AuthUserGrantRoleRequest(user=name, role=role)
-        await self._session.call("Auth/UserGrantRole", request, pb.AuthUserGrantRoleResponse, self._timeout)
+        await self._change("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=name, role=role))
 
     async def revoke(self, name: str, role: str) -> None:
         """Revoke a role from a user."""
-        request = pb.AuthUserRevokeRoleRequest(name=name, role=role)
-        await self._session.call("Auth/UserRevokeRole", request, pb.AuthUserRevokeRoleResponse, self._timeout)
+        await self._change("Auth/UserRevokeRole", pb.AuthUserRevokeRoleRequest(name=name, role=role))
 
 
 @final
@@ -485,29 +448,21 @@ class AsyncRoles(_Service):
 
     async def list(self) -> Sequence[str]:
         """Return the names of all roles."""
-        response = await self._session.call(
-            "Auth/RoleList", pb.AuthRoleListRequest(), pb.AuthRoleListResponse, self._timeout, repeatable=True
-        )
+        response = await self._read("Auth/RoleList", pb.AuthRoleListRequest(), pb.AuthRoleListResponse)
         return list(response.roles)
 
     async def permissions(self, role: str) -> Sequence[Permission]:
         """Return what a role permits."""
-        request = pb.AuthRoleGetRequest(role=role)
-        response = await self._session.call(
-            "Auth/RoleGet", request, pb.AuthRoleGetResponse, self._timeout, repeatable=True
-        )
+        response = await self._read("Auth/RoleGet", pb.AuthRoleGetRequest(role=role), pb.AuthRoleGetResponse)
         return [Permission(_ACCESS_NAMES[one.permType], one.key, one.range_end) for one in response.perm]
 
     async def add(self, role: str) -> None:
         """Add a role without permissions."""
-        await self._session.call(
-            "Auth/RoleAdd", pb.AuthRoleAddRequest(name=role), pb.AuthRoleAddResponse, self._timeout
-        )
+        await self._change("Auth/RoleAdd", pb.AuthRoleAddRequest(name=role))
 
     async def remove(self, role: str) -> None:
         """Remove a role."""
-        request = pb.AuthRoleDeleteRequest(role=role)
-        await self._session.call("Auth/RoleDelete", request, pb.AuthRoleDeleteResponse, self._timeout)
+        await self._change("Auth/RoleDelete", pb.AuthRoleDeleteRequest(role=role))
 
     async def grant(self, role: str, keys: Keys, access: Access = "readwrite") -> None:
         """Permit a role to read or write keys. This replaces the role's access to exactly these keys."""
@@ -515,13 +470,11 @@ class AsyncRoles(_Service):
         start, end = key_range(keys)
         permission = auth_pb2.Permission(permType=one_of(_ACCESS, access, "access"), key=start, range_end=end)
         request = pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
-        response = pb.AuthRoleGrantPermissionResponse
-        await self._session.call("Auth/RoleGrantPermission", request, response, self._timeout)
+        await self._change("Auth/RoleGrantPermission", request)
         check_prefix(self._session, keys)
 
     async def revoke(self, role: str, keys: Keys) -> None:
         """Revoke a role's permission for exactly these keys."""
         start, end = key_range(keys)
         request = pb.AuthRoleRevokePermissionRequest(role=role, key=start, range_end=end)
-        response = pb.AuthRoleRevokePermissionResponse
-        await self._session.call("Auth/RoleRevokePermission", request, response, self._timeout)
+        await self._change("Auth/RoleRevokePermission", request)

@@ -234,7 +234,7 @@ class AsyncClient(CoreClient):
         """
         check_callbacks(callback, on_error)
         watch = watch_for_callback(self, keys, current, start_revision, previous, puts, deletes)
-        return await AsyncSubscription._start(watch, callback, on_error)
+        return await AsyncSubscription(watch, callback, on_error)._start()
 
     def lock(
         self,

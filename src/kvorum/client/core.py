@@ -44,6 +44,7 @@ from kvorum.client.results import (
 from kvorum.client.transport.calls import only_reads
 from kvorum.client.transport.session import ClientSession
 from kvorum.client.watch import AsyncWatch
+from kvorum.client.watching.stream import WatchStream
 from kvorum.errors import ABORTED
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.backoff import backoff
@@ -281,16 +282,13 @@ class CoreClient:
         """
         check_watch(keys, start_revision)
         check_prefix(self._session, keys)
-        return AsyncWatch(
-            self._session,
-            keys,
-            start_revision or 0,
-            previous=previous,
-            puts=puts,
-            deletes=deletes,
-            max_bytes=max_bytes,
-            timeout_seconds=self._timeout,
-        )
+        start, end = key_range(keys)
+        request = pb.WatchCreateRequest(key=start, range_end=end, prev_kv=previous)
+        if not puts:
+            request.filters.append(pb.WatchCreateRequest.NOPUT)
+        if not deletes:
+            request.filters.append(pb.WatchCreateRequest.NODELETE)
+        return AsyncWatch(WatchStream(self._session, request, start_revision or 0, self._timeout, max_bytes))
 
     def lease(self, ttl: Ttl) -> AsyncLease:
         """Return a lease that is granted by ``async with`` or ``grant``, and renewed until it is revoked.

@@ -5,7 +5,7 @@ import math
 from contextlib import suppress
 from typing import Final, final
 
-from kvorum.client import limits
+from kvorum.client import expiry, limits
 from kvorum.client.errors import LeaseNotFoundError, cleanup_errors, error_of
 from kvorum.client.expiry import Seconds, Ttl, seconds_of, ttl_seconds
 from kvorum.client.interruptions.blocks import guarded_async
@@ -101,13 +101,9 @@ class AsyncLease:
         """Return whether this call has granted the lease."""
         if self._grant is not None and not self._grant.lost:
             return False
-        request = pb.LeaseGrantRequest(TTL=self._wanted_ttl)
         for _ in range(limits.GRANTS):
             sent = clock()
-            # A lease that is granted twice because the first answer was lost has no keys, and expires.
-            answer = await self._session.call(
-                "Lease/LeaseGrant", request, pb.LeaseGrantResponse, self._timeout_seconds, repeatable=True
-            )
+            answer = await expiry.grant(self._session, self._wanted_ttl, 0, self._timeout_seconds)
             if clock() - sent < answer.TTL * 2 / 3:
                 break
         else:

@@ -16,7 +16,7 @@ from kvorum.errors import ERR_EMPTY_KEY
 from kvorum.proto import kv_pb2, rpc_pb2
 
 _FROM_KEY: Final = b"\0"
-_KeyRequest = rpc_pb2.RangeRequest | rpc_pb2.PutRequest | rpc_pb2.DeleteRangeRequest | rpc_pb2.Compare
+KeyRequest = rpc_pb2.RangeRequest | rpc_pb2.PutRequest | rpc_pb2.DeleteRangeRequest | rpc_pb2.Compare
 _TRANSLATED: Final[dict[str, tuple[type[Message], type[Message]]]] = {
     "/etcdserverpb.KV/Range": (rpc_pb2.RangeRequest, rpc_pb2.RangeResponse),
     "/etcdserverpb.KV/Put": (rpc_pb2.PutRequest, rpc_pb2.PutResponse),
@@ -54,27 +54,18 @@ class Namespace:
             return self.prefix + key, end
         return self.prefix + key, self.end if end == _FROM_KEY else self.prefix + end
 
-    def enter(self, message: _KeyRequest) -> None:
-        """Add the prefix to the key or interval of a request."""
+    def enter(self, message: KeyRequest | rpc_pb2.TxnRequest) -> None:
+        """Add the prefix to all keys of a request, including those of nested transactions."""
         if isinstance(message, rpc_pb2.PutRequest):
             message.key = self.prefix + message.key
+        elif isinstance(message, rpc_pb2.TxnRequest):
+            for compare in message.compare:
+                self.enter(compare)
+            for operation in (*message.success, *message.failure):
+                if kind := operation.WhichOneof("request"):
+                    self.enter(getattr(operation, kind))
         else:
             message.key, message.range_end = self.interval(message.key, message.range_end)
-
-    def enter_txn(self, txn: rpc_pb2.TxnRequest) -> None:
-        """Add the prefix to all keys in a transaction, including nested ones."""
-        for compare in txn.compare:
-            self.enter(compare)
-        for operation in (*txn.success, *txn.failure):
-            kind = operation.WhichOneof("request")
-            if kind == "request_range":
-                self.enter(operation.request_range)
-            elif kind == "request_put":
-                self.enter(operation.request_put)
-            elif kind == "request_delete_range":
-                self.enter(operation.request_delete_range)
-            elif kind == "request_txn":
-                self.enter_txn(operation.request_txn)
 
     def leave_keys(self, pairs: Iterable[kv_pb2.KeyValue]) -> None:
         """Remove the prefix from keys."""
@@ -82,29 +73,27 @@ class Namespace:
         for pair in pairs:
             pair.key = pair.key[size:]
 
-    def leave(
-        self, answer: rpc_pb2.RangeResponse | rpc_pb2.PutResponse | rpc_pb2.DeleteRangeResponse
-    ) -> None:
-        """Remove the prefix from the keys in a response."""
+    def leave(self, answer: Message) -> bool:
+        """Remove the prefix from the keys in a response. Return False if its class is not known to have keys.
+
+        The keys of a lease that are outside the namespace are left out.
+        """
         if isinstance(answer, rpc_pb2.RangeResponse):
             self.leave_keys(answer.kvs)
+        elif isinstance(answer, rpc_pb2.PutResponse):
+            if answer.HasField("prev_kv"):
+                self.leave_keys((answer.prev_kv,))
         elif isinstance(answer, rpc_pb2.DeleteRangeResponse):
             self.leave_keys(answer.prev_kvs)
-        elif answer.HasField("prev_kv"):
-            self.leave_keys((answer.prev_kv,))
-
-    def leave_txn(self, answer: rpc_pb2.TxnResponse) -> None:
-        """Remove the prefix from all keys in a transaction's response."""
-        for response in answer.responses:
-            kind = response.WhichOneof("response")
-            if kind == "response_range":
-                self.leave(response.response_range)
-            elif kind == "response_put":
-                self.leave(response.response_put)
-            elif kind == "response_delete_range":
-                self.leave(response.response_delete_range)
-            elif kind == "response_txn":
-                self.leave_txn(response.response_txn)
+        elif isinstance(answer, rpc_pb2.TxnResponse):
+            for response in answer.responses:
+                if kind := response.WhichOneof("response"):
+                    self.leave(getattr(response, kind))
+        elif isinstance(answer, rpc_pb2.LeaseTimeToLiveResponse):
+            answer.keys[:] = [key[len(self.prefix) :] for key in answer.keys if key.startswith(self.prefix)]
+        else:
+            return False
+        return True
 
     def leave_events(self, events: Iterable[kv_pb2.Event]) -> None:
         """Remove the prefix from the keys of events."""
@@ -113,10 +102,6 @@ class Namespace:
             if event.HasField("prev_kv"):
                 self.leave_keys((event.prev_kv,))
 
-    def leave_lease(self, answer: rpc_pb2.LeaseTimeToLiveResponse) -> None:
-        """Remove the prefix from the keys of a lease, and leave out those outside the namespace."""
-        answer.keys[:] = [key[len(self.prefix) :] for key in answer.keys if key.startswith(self.prefix)]
-
 
 @final
 class ClientNamespace(Namespace):
@@ -124,9 +109,9 @@ class ClientNamespace(Namespace):
 
     __slots__ = ()
 
-    def enter(self, message: _KeyRequest) -> None:
+    def enter(self, message: KeyRequest | rpc_pb2.TxnRequest) -> None:
         """Add the prefix. Refuse an empty key as the members do, since the prefix would make it valid."""
-        if not message.key:
+        if not isinstance(message, rpc_pb2.TxnRequest) and not message.key:
             raise error_of(ERR_EMPTY_KEY.code, ERR_EMPTY_KEY.message)
         super().enter(message)
 
@@ -140,23 +125,15 @@ class ClientNamespace(Namespace):
                 )
             return body
         request = _TRANSLATED[path][0].FromString(body)
-        if isinstance(request, rpc_pb2.TxnRequest):
-            self.enter_txn(request)
-        elif isinstance(request, _KeyRequest):
+        if isinstance(request, (KeyRequest, rpc_pb2.TxnRequest)):
             self.enter(request)
         return request.SerializeToString()
 
     def leave_call(self, path: str, answer: Message) -> None:
         """Remove the prefix from the response to a call."""
-        if isinstance(answer, rpc_pb2.RangeResponse | rpc_pb2.PutResponse | rpc_pb2.DeleteRangeResponse):
-            self.leave(answer)
-        elif isinstance(answer, rpc_pb2.TxnResponse):
-            self.leave_txn(answer)
-        elif isinstance(answer, rpc_pb2.LeaseTimeToLiveResponse):
-            self.leave_lease(answer)
-        elif path in _TRANSLATED:  # the program has message classes of its own
+        if not self.leave(answer) and path in _TRANSLATED:  # the program has message classes of its own
             known = _TRANSLATED[path][1].FromString(answer.SerializeToString())
-            self.leave_call(path, known)
+            self.leave(known)
             answer.ParseFromString(known.SerializeToString())
 
     def enter_watch(self, create: rpc_pb2.WatchCreateRequest) -> None:

@@ -24,6 +24,7 @@ from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.background import Background
 from kvorum.client.interruptions.blocks import guarded_async, guarded_by
 from kvorum.client.interruptions.signals import Latch
+from kvorum.client.recipes.misuse import check_signature
 from kvorum.client.recipes.waiting import checked_wait, may_pass
 from kvorum.client.results import Event
 from kvorum.client.watch import AsyncWatch
@@ -156,30 +157,23 @@ class AsyncSubscription(_Subscription):
     _background: Background
     _has_blocked = False
 
-    @classmethod
-    async def _start(
-        cls,
-        watch: AsyncWatch,
-        callback: Callable[[Event], object],
-        on_error: Callable[[Exception], object] | None,
-    ) -> Self:
-        made = cls(watch, callback, on_error)
+    async def _start(self) -> Self:
         try:
-            await watch.__aenter__()
+            await self._source.__aenter__()
         except BaseException:  # also a cancellation
-            watch.close()
+            self._source.close()
             raise
-        made._revision = watch.revision
-        made._task = asyncio.create_task(made._run(), name="kvorum-on-change")
-        made._background = Background(
-            made._task,
-            watch._stream.session,
-            f"the callback {made._name} gets no further changes",
-            is_needed=lambda: not made._stopped,
-            on_end=made._finish,
+        self._revision = self._source.revision
+        self._task = asyncio.create_task(self._run(), name="kvorum-on-change")
+        self._background = Background(
+            self._task,
+            self._stream.session,
+            f"the callback {self._name} gets no further changes",
+            is_needed=lambda: not self._stopped,
+            on_end=self._finish,
         )
-        _RUNNING.add(made)
-        return made
+        _RUNNING.add(self)
+        return self
 
     def cancel(self) -> None:
         """Deliver no further change. A callback that is running continues, and may call this itself."""
@@ -306,26 +300,19 @@ class Subscription(_Subscription):
     _thread: threading.Thread
     _done: Latch
 
-    @classmethod
-    def _start(
-        cls,
-        watch: Watch,
-        callback: Callable[[Event], object],
-        on_error: Callable[[Exception], object] | None,
-    ) -> Self:
-        made = cls(watch._inner, callback, on_error)
-        made._watch, made._done = watch, Latch()
+    def _start(self, watch: Watch) -> Self:
+        self._watch, self._done = watch, Latch()
         run = contextvars.copy_context().run
-        made._thread = threading.Thread(target=run, args=(made._run,), name="kvorum-on-change", daemon=True)
+        self._thread = threading.Thread(target=run, args=(self._run,), name="kvorum-on-change", daemon=True)
         try:
-            made._revision = watch.__enter__().revision
-            _RUNNING.add(made)
-            made._thread.start()
+            self._revision = watch.__enter__().revision
+            _RUNNING.add(self)
+            self._thread.start()
         except BaseException:  # also KeyboardInterrupt
-            _RUNNING.discard(made)
-            made.cancel()
+            _RUNNING.discard(self)
+            self.cancel()
             raise
-        return made
+        return self
 
     def cancel(self) -> None:
         """Deliver no further change. A callback that is running continues, and may call this itself."""
@@ -410,14 +397,7 @@ def check_callbacks(callback: object, on_error: object, *, blocking: bool = Fals
             raise TypeError("a callback must not be a generator, because its body would never run")
         if blocking and inspect.iscoroutinefunction(function):
             raise TypeError("Client cannot run an async callback; use AsyncClient")
-        try:
-            signature = inspect.signature(function, follow_wrapped=False)
-        except ValueError:  # some built-in functions have none
-            continue
-        try:
-            signature.bind(None)
-        except TypeError as error:
-            raise TypeError(f"a callback must accept one argument: {error}") from None
+        check_signature(function, 1, "a callback must accept one argument")
 
 
 def _stop_at_exit() -> None:

@@ -14,11 +14,9 @@ from kvorum.client import limits
 from kvorum.client.errors import EtcdError
 from kvorum.client.expiry import Seconds, seconds_of
 from kvorum.client.interruptions.blocks import guarded_async
-from kvorum.client.keys import Keys, key_range
 from kvorum.client.results import Event, key_value
 from kvorum.client.threads import forks
 from kvorum.client.transport.calls import second_reader
-from kvorum.client.transport.session import ClientSession
 from kvorum.client.transport.watch_start import WatchStart
 from kvorum.client.watching.stream import Failure, WatchStream
 from kvorum.proto import kv_pb2
@@ -87,20 +85,8 @@ class AsyncWatch:
     _is_awaited = False
     """Whether a task waits for the watch to begin."""
 
-    def __init__(
-        self,
-        session: ClientSession,
-        keys: Keys,
-        start_revision: int,
-        *,
-        previous: bool,
-        puts: bool,
-        deletes: bool,
-        max_bytes: int,
-        timeout_seconds: float | None,
-    ) -> None:
-        request = _create_request(keys, previous=previous, puts=puts, deletes=deletes)
-        self._stream: Final = WatchStream(session, request, start_revision, timeout_seconds, max_bytes)
+    def __init__(self, stream: WatchStream) -> None:
+        self._stream: Final = stream
         self._take: Callable[[WatchStream, pb.WatchResponse, Sequence[Event]], Sequence[Event]]
         self._take = WatchStream.take
         """Returns the events of a response that the reader gets."""
@@ -113,8 +99,8 @@ class AsyncWatch:
         """Why the watch could not begin, until its block or its first read has raised that."""
         self._start: WatchStart | None = None
         """Set until a watch from now on is entered or read."""
-        if not start_revision:
-            self._start = WatchStart(session._settings.addresses, session.revision)
+        if not stream.cursor.next:
+            self._start = WatchStart(stream.session._settings.addresses, stream.session.revision)
             self._start.run_soon(self._start_unread)
         forks.register(self)
 
@@ -284,16 +270,6 @@ async def started(create: Callable[[], AsyncWatch]) -> AsyncWatch:
         await start.take_over()
         await watch._start_unread()
     return watch
-
-
-def _create_request(keys: Keys, *, previous: bool, puts: bool, deletes: bool) -> pb.WatchCreateRequest:
-    start, end = key_range(keys)
-    request = pb.WatchCreateRequest(key=start, range_end=end, prev_kv=previous)
-    if not puts:
-        request.filters.append(pb.WatchCreateRequest.NOPUT)
-    if not deletes:
-        request.filters.append(pb.WatchCreateRequest.NODELETE)
-    return request
 
 
 def events_of(messages: Iterable[kv_pb2.Event], *, previous: bool) -> Iterator[Event]:

@@ -46,9 +46,6 @@ class Members(Blocking[AsyncMembers]):
         """Remove a member permanently."""
         self._portal.run(self._inner.remove(member_id))
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
 
 @final
 class Maintenance(Blocking[AsyncMaintenance]):
@@ -94,9 +91,6 @@ class Maintenance(Blocking[AsyncMaintenance]):
         endpoint = hidden_urls(endpoint)
         return self._portal.iterate(self._inner.snapshot(endpoint, allow_stale=allow_stale))
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
 
 @final
 class Leases(Blocking[AsyncLeases]):
@@ -133,9 +127,6 @@ class Leases(Blocking[AsyncLeases]):
     def revoke(self, lease_id: SupportsIndex) -> None:
         """Revoke a lease, and delete its keys. Raises LeaseNotFoundError if it no longer exists."""
         self._portal.finish(self._inner.revoke(lease_id))
-
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
 
 
 @final
@@ -184,9 +175,6 @@ class Users(Blocking[AsyncUsers]):
         """Revoke a role from a user."""
         self._portal.finish(self._inner.revoke(name, role))
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
 
 @final
 class Roles(Blocking[AsyncRoles]):
@@ -218,6 +206,3 @@ class Roles(Blocking[AsyncRoles]):
     def revoke(self, role: str, keys: Keys) -> None:
         """Revoke a role's permission for exactly these keys."""
         self._portal.finish(self._inner.revoke(role, keys))
-
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)

@@ -110,9 +110,6 @@ class Client(Blocking[AsyncClient]):
         self._portal.close_unused = self._inner._close_unused
         self._inner._session.portal = weakref.ref(self._portal)
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
     def __enter__(self) -> Client:
         self._inner._check_block()
         return self
@@ -400,7 +397,7 @@ class Client(Blocking[AsyncClient]):
                 )
             )
         )
-        return Subscription._start(Watch.wrap(self._portal, watch), callback, on_error)
+        return Subscription(watch, callback, on_error)._start(Watch.wrap(self._portal, watch))
 
     def lease(self, ttl: Ttl) -> Lease:
         """Return a lease that is granted by ``with`` or ``grant``, and renewed until it is revoked.

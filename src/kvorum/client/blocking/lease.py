@@ -5,12 +5,12 @@ from typing import final
 from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.lease import AsyncLease
-from kvorum.client.threads.portal import Blocking
+from kvorum.client.threads.portal import BlockingContext
 
 
 @final
 @guarded
-class Lease(Blocking[AsyncLease]):
+class Lease(BlockingContext[AsyncLease]):
     """A lease, which the client renews until it is revoked.
 
         with client.lease(10) as lease:
@@ -29,9 +29,6 @@ class Lease(Blocking[AsyncLease]):
     The lease is also ``lost`` as soon as nothing will renew it: the client or its event loop was closed, or
     the task that renews was cancelled or has failed. Its keys then stay until it expires or is revoked.
     """
-
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
 
     @property
     def id(self) -> int:
@@ -56,13 +53,6 @@ class Lease(Blocking[AsyncLease]):
     def __index__(self) -> int:
         """Return the ID. Raise RuntimeError before the lease is granted: 0 would make a key permanent."""
         return self._inner.__index__()
-
-    def __enter__(self) -> Lease:
-        self._portal.enter(self._inner)
-        return self
-
-    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        self._portal.leave(self._inner, error)
 
     def grant(self) -> None:
         """Grant the lease, and renew it from now on. If it is already granted, this does nothing.

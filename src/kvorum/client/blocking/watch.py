@@ -8,13 +8,13 @@ from kvorum.client.errors import EtcdError
 from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.results import Event
-from kvorum.client.threads.portal import Blocking
+from kvorum.client.threads.portal import BlockingContext
 from kvorum.client.watch import AsyncWatch
 
 
 @final
 @guarded
-class Watch(Blocking[AsyncWatch]):
+class Watch(BlockingContext[AsyncWatch]):
     """The changes of a key or a range, as an iterator.
 
         with client.watch(prefix("jobs/")) as events:
@@ -42,9 +42,6 @@ class Watch(Blocking[AsyncWatch]):
         EtcdError: The user may not read the keys, or the member refuses the watch for another reason.
     """
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
     @property
     def revision(self) -> int:
         """The revision up to which all events were read. A new watch can begin at the next one.
@@ -58,16 +55,11 @@ class Watch(Blocking[AsyncWatch]):
         """Whether the watch has ended, and all its events were read."""
         return self._inner.closed
 
-    def __enter__(self) -> Watch:
-        self._portal.enter(self._inner)
-        return self
-
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         with suppress(EtcdError):  # the client is closed already
             self._portal.leave(self._inner, error)
 
     def __iter__(self) -> Watch:
-        self._inner.__aiter__()
         return self
 
     def __next__(self) -> Event:

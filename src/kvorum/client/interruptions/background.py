@@ -2,8 +2,9 @@
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
-from typing import Final, Protocol, final
+from typing import Any, Final, Protocol, final
 
 from kvorum.client.errors import EtcdError
 from kvorum.client.interruptions.signals import discard_task
@@ -27,7 +28,6 @@ class Background:
     Any thread may read the properties, but only in the process that has created the task.
 
     Args:
-        task: The task.
         session: The client's session. The work ends when it is closed.
         consequence: What the end means, for the log and for ``error``.
         is_needed: Tells whether anything still depends on the task. Otherwise its end is not logged.
@@ -121,3 +121,21 @@ class Background:
         error = EtcdError(UNKNOWN, f"{self._consequence}: the background task has raised {cause!r}")
         error.__cause__ = cause
         return error
+
+
+async def linger(
+    task: asyncio.Future[Any],
+    seconds: float = math.inf,
+    on_cancel: Callable[[asyncio.CancelledError], object] = lambda _: None,
+) -> None:
+    """Wait for a task, and only then pass on a cancellation. The program may close the client next."""
+    now = asyncio.get_running_loop().time
+    until, cancelled = now() + seconds, None
+    while not task.done() and now() < until:
+        try:
+            await asyncio.wait([task], timeout=None if seconds == math.inf else until - now())
+        except asyncio.CancelledError as error:  # anyio repeats its cancellation
+            cancelled = error
+            on_cancel(error)
+    if cancelled is not None:
+        raise cancelled

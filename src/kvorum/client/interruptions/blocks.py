@@ -161,7 +161,6 @@ def guarded[C](cls: type[C]) -> type[C]:
 
 
 def guarded_async[C](cls: type[C]) -> type[C]:
-    """Guard the ``async with`` blocks of a class."""
     kind: Any = cls
     enter, leave = kind.__aenter__, kind.__aexit__
 

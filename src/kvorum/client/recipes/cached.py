@@ -48,11 +48,7 @@ class AsyncCached[T](Mapping[str, T]):
     """
 
     def __init__(
-        self,
-        client: CoreClient,
-        start: Text,
-        decode: Callable[[bytes], T],
-        wait_seconds: Seconds | None = None,
+        self, client: CoreClient, start: Text, decode: Callable[[bytes], T], wait_seconds: Seconds | None
     ) -> None:
         self._client: Final = client
         self._mirror: Final = Mirror(client, start, decode)

@@ -48,7 +48,7 @@ class _CurrentKeys:
         if self._read is not None:
             (revision, found), self._read = self._read, None
             events = self._differences(revision, found, is_first=not stream.phase.is_confirmed)
-            stream.cursor.move_to(revision + 1)
+            stream.cursor.next = revision + 1
         wanted = []
         for event in (*events, *stream.take(response, new)):
             previous = self._known.pop(event.key, None)

@@ -18,13 +18,15 @@ from typing import Any, Final, final
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError, WaitTimeoutError
 from kvorum.client.expiry import Seconds, seconds_of
+from kvorum.client.interruptions.background import linger
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.interruptions.signals import Latch, discard_task, installed_handlers, is_from_handler
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
 from kvorum.client.recipes.line import Place
+from kvorum.client.recipes.misuse import check_signature
 from kvorum.client.recipes.waiting import end_of, now
-from kvorum.client.threads.portal import Blocking, Portal
+from kvorum.client.threads.portal import BlockingContext, Portal
 from kvorum.client.transport.deadlines import refusal_seconds
 from kvorum.client.transport.renewals import clock
 from kvorum.errors import DATA_LOSS, DEADLINE_EXCEEDED
@@ -113,8 +115,9 @@ class Run:
             await former.ended.wait()
         election._register(self)
         campaign = self._campaign = asyncio.create_task(self._pause_and_campaign())
+        campaign.add_done_callback(lambda task: task.cancelled() or task.exception())  # it may have no caller
         try:
-            await _wait_end(campaign, lambda _: campaign.cancel())
+            await linger(campaign, on_cancel=lambda _: campaign.cancel())
             if self.stopped:
                 return None
             campaign.result()
@@ -219,13 +222,13 @@ class Run:
 
 async def run_task[T](election: AsyncElection, function: Callable[[], Awaitable[T]], value: Text) -> T | None:
     """Do the work of ``AsyncElection.run_as_leader``."""
-    _check_arguments(function, (), "an async function without arguments")
+    check_signature(function, 0, "run_as_leader needs an async function without arguments")
     async with Run(election, value) as run:
         while (leadership := await run.start()) is not None:
             task = _LeadingTask(function, leadership)
             run.cancel, run.caller = task.cancel_once, task.task
             try:
-                await _wait_end(task.task, task.pass_on)
+                await linger(task.task, on_cancel=task.pass_on)
             except asyncio.CancelledError:
                 if not task.task.cancelled() and (error := task.task.exception()) is not None:
                     _LOGGER.error("the function that leads %s has failed", election._subject, exc_info=error)
@@ -264,7 +267,6 @@ class _LeadingTask:
         self.task: Final[asyncio.Task[Any]] = asyncio.ensure_future(self._run(function))
 
     def cancel(self) -> None:
-        """Cancel the function."""
         self.is_told = True
         self._leadership._ended.set()
         self.task.cancel()
@@ -319,40 +321,13 @@ async def _awaited[T](work: Awaitable[T]) -> T:
     return await work
 
 
-async def _wait_end(task: asyncio.Task[Any], cancel: Callable[[asyncio.CancelledError], object]) -> None:
-    """Wait until a task has ended. Pass a cancellation on to it, and raise that only after its end."""
-    cancelled = None
-    while not task.done():
-        try:
-            await asyncio.wait([task])
-        except asyncio.CancelledError as error:
-            cancelled = error
-            cancel(error)
-    if not task.cancelled():
-        task.exception()  # asyncio would log it a second time
-    if cancelled is not None:
-        raise cancelled
-
-
-def _check_arguments(function: Callable[..., object], arguments: tuple[object, ...], wanted: str) -> None:
-    """Refuse a wrong function now. The call itself may be weeks away, when the present leader fails."""
-    try:
-        with suppress(ValueError):  # a built-in function may have no signature
-            inspect.signature(function, follow_wrapped=False).bind(*arguments)
-    except TypeError as error:
-        raise TypeError(f"run_as_leader needs {wanted}: {error}") from None
-
-
 # -- without asyncio ---------------------------------------------------------------------------------------
 
 
 @final
 @guarded
-class _BlockingRun(Blocking[Run]):
-    def __enter__(self) -> None:
-        self._portal.enter(self._inner)
-
-    def __exit__(self, error: type[BaseException] | None, *_: object) -> None:
+class _BlockingRun(BlockingContext[Run]):
+    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         with suppress(EtcdError):  # the client is closed already
             self._portal.leave(self._inner, error)
 
@@ -396,10 +371,10 @@ class BlockingLeading:
             EtcdError: The first campaign is refused, or the client was closed. Outages, alarms and later
                 refusals raise nothing before ``wait_seconds`` have passed.
         """
-        wanted = "a blocking function with one argument, the leadership"
-        _check_arguments(function, (None,), wanted)
+        wanted = "run_as_leader needs a blocking function with one argument, the leadership"
+        check_signature(function, 1, wanted)
         if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
-            raise TypeError(f"run_as_leader needs {wanted}; AsyncClient runs async ones")
+            raise TypeError(f"{wanted}; AsyncClient runs async ones")
         run = Run(self._inner, value)
         run.caller = threading.current_thread()
         with _BlockingRun.wrap(self._portal, run):

@@ -34,10 +34,8 @@ async def revoke(client: CoreClient, lease: AsyncLease, seconds: float | None = 
     A cluster that restarts gives each lease its whole time again, so the keys would block others for that
     long. The call raises no EtcdError, because that would replace the cancellation of a task that cleans up.
 
-    Args:
-        client: The client.
-        lease: The lease, which must not be granted again.
-        seconds: The longest time to wait for the first attempt. None is the client's timeout.
+    The lease must not be granted again. ``seconds`` limits the wait for the first attempt, and None leaves
+    that to the client's timeout.
     """
     if lease._grant is None or lease._inherited:
         return

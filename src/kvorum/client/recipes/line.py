@@ -75,15 +75,7 @@ class Place:
     def __init__(
         self, client: CoreClient, name: Text, ttl: Ttl, *, turns: int = 1, kind: str = "lock"
     ) -> None:
-        """Create a place.
-
-        Args:
-            client: The client.
-            name: The name of the line.
-            ttl: The seconds after which the place of a dead client is free.
-            turns: How many clients have their turn at the same time.
-            kind: What the log calls the line.
-        """
+        """``turns`` clients have their turn at the same time. ``kind`` is what the log calls the line."""
         self._client: Final = client
         self._name: Final = encode(name)
         self._turns: Final = turns
@@ -143,7 +135,6 @@ class Place:
             raise forks.parents(self.subject)
 
     async def wait_lost(self, wait_seconds: Seconds | None = None) -> bool:
-        """Wait until the place may be lost, and return whether it is."""
         until = end_of(wait_seconds)
         while not self.lost and now() < until:
             await self._wait_ended(min(self._lease.remaining, limits.DOUBT_SECONDS, until - now()))

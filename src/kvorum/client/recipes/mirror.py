@@ -150,7 +150,11 @@ class Mirror[T]:
         """
         self._check_following()
         if self._inherited:
-            self._resume_blocking()
+            if (portal := self._portal()) is None:
+                raise RuntimeError(
+                    "after a fork, this mapping is out of date: use `await mapping.wait()` first"
+                )
+            portal.run(self.resume())
             self._check_following()
         elif self._is_suspended:
             self._catch_up_briefly()
@@ -296,11 +300,6 @@ class Mirror[T]:
                 is_behind = False
         self._is_behind = is_behind
         self._confirm_at = time.monotonic() + (limits.CALL_SECONDS if is_behind else _CONFIRMED_SECONDS)
-
-    def _resume_blocking(self) -> None:
-        if (portal := self._portal()) is None:
-            raise RuntimeError("after a fork, this mapping is out of date: use `await mapping.wait()` first")
-        portal.run(self.resume())
 
     async def _load(self, client: CoreClient) -> None:
         """Read all keys as of one revision."""

@@ -5,9 +5,12 @@ event loop or the garbage collector, and is logged once for a client.
 """
 
 import asyncio
+import inspect
 import logging
 import threading
 import weakref
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from kvorum.client.core import CoreClient
@@ -43,6 +46,15 @@ def check_recipe(
         checked_hold(hold_seconds)
     except (TypeError, ValueError) as error:
         raise type(error)(f"{error}. Leave it out for the default: {example}") from None
+
+
+def check_signature(function: Callable[..., object], arguments: int, wanted: str) -> None:
+    """Refuse a function with other parameters now, because its first call may be weeks away."""
+    try:
+        with suppress(ValueError):  # a built-in function may have no signature
+            inspect.signature(function, follow_wrapped=False).bind(*[None] * arguments)
+    except TypeError as error:
+        raise TypeError(f"{wanted}: {error}") from None
 
 
 def log_once(client: CoreClient, text: str, *arguments: object) -> None:

@@ -23,6 +23,7 @@ from kvorum.client.errors import (
     WaitTimeoutError,
 )
 from kvorum.client.expiry import Seconds, Ttl, seconds_of, ttl_seconds
+from kvorum.client.interruptions.background import linger
 from kvorum.client.interruptions.blocks import guarded_async
 from kvorum.client.keys import Text, encode
 from kvorum.client.operations import Comparison, Delete, Get, Put, Txn, exists, missing, mod_revision
@@ -30,7 +31,7 @@ from kvorum.client.recipes import workers
 from kvorum.client.recipes.leases import checked_hold, lost, lost_at_once, stop_renewing
 from kvorum.client.recipes.queueing import census, listing
 from kvorum.client.recipes.queueing.census import QueueCounts
-from kvorum.client.recipes.queueing.claim import Claim, Outcome, linger
+from kvorum.client.recipes.queueing.claim import Claim, Outcome
 from kvorum.client.recipes.queueing.idle import IdleWorker, QueueStoppedError, Stop
 from kvorum.client.recipes.queueing.listing import QueuedItem, State
 from kvorum.client.recipes.queueing.search import Search

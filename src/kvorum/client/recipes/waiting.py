@@ -93,11 +93,8 @@ def _has_wrong_tls(client: CoreClient) -> bool:
 class Wait:
     """One wait of a recipe. It retries its steps during an outage, until its limit if it has one.
 
-    Args:
-        client: The client.
-        subject: Who waits, for the log: ``the lock 'reports'``.
-        wait_seconds: The limit, or None.
-        has_worked: Whether the recipe has worked before, so that it also retries after a refusal.
+    ``subject`` says who waits, for the log: ``the lock 'reports'``. A recipe that ``has_worked`` before also
+    retries after a refusal.
     """
 
     def __init__(
@@ -174,13 +171,7 @@ class Wait:
         *,
         wanted: Callable[[Event], bool] = lambda _: True,
     ) -> bool:
-        """Wait for a change of keys after a revision.
-
-        Args:
-            keys: A key, or a range.
-            revision: The revision at which the keys were read.
-            seconds: The longest time to wait.
-            wanted: Tells which changes matter.
+        """Wait for a ``wanted`` change of keys after the revision at which they were read.
 
         Returns:
             False if the time is over, or the watch has failed. The caller then reads the keys again. That
@@ -213,5 +204,4 @@ class Wait:
 
 
 def is_deletion(event: Event) -> bool:
-    """Return whether a key was deleted, for ``Wait.change``."""
     return event.deleted

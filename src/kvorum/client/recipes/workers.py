@@ -15,8 +15,9 @@ from typing import Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.errors import EtcdError, NoSpaceError
+from kvorum.client.interruptions.background import linger
 from kvorum.client.interruptions.signals import is_from_handler
-from kvorum.client.recipes.queueing.claim import linger
+from kvorum.client.recipes.misuse import check_signature
 from kvorum.client.recipes.queueing.idle import QueueStoppedError
 from kvorum.client.recipes.waiting import shown
 from kvorum.client.threads.portal import Portal
@@ -114,11 +115,7 @@ def check_handler(handler: Callable[..., object], *, is_blocking: bool) -> None:
     is_generator = inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler)
     if is_generator or (is_blocking and inspect.iscoroutinefunction(handler)):
         raise TypeError(wanted)
-    try:
-        with suppress(ValueError):  # a built-in function may have no signature
-            inspect.signature(handler, follow_wrapped=False).bind(None)
-    except TypeError as error:
-        raise TypeError(f"{wanted}: {error}") from None
+    check_signature(handler, 1, wanted)
 
 
 # -- without asyncio ---------------------------------------------------------------------------------------

@@ -147,11 +147,7 @@ class Portal:
         return self._loop is not None and self._has_system_thread and not sys.is_finalizing()
 
     def run[T](self, coroutine: Coroutine[Any, Any, T], undo: Undo[T] | None = None) -> T:
-        """Return the coroutine's result, or raise its exception. An interruption cancels it.
-
-        Args:
-            coroutine: The coroutine.
-            undo: What to do with the result if the interruption comes too late to prevent it.
+        """Return the coroutine's result. An interruption cancels it, or calls ``undo`` if it comes too late.
 
         Raises:
             EtcdError: The portal was closed, or the program ends.
@@ -394,7 +390,6 @@ async def _end(generator: AsyncGenerator[Any]) -> None:
 
 
 async def _finish(loop: asyncio.AbstractEventLoop, last: Coroutine[Any, Any, None] | None) -> None:
-    """Run a last coroutine, and stop the loop."""
     try:
         if last is not None:
             await last
@@ -465,5 +460,19 @@ class Blocking[A]:
         made._inner = inner
         return made
 
+    def __repr__(self) -> str:
+        return repr(self._inner).replace("Async", "", 1)
+
     def __reduce__(self) -> NoReturn:
         raise TypeError("a client belongs to its process; create another one in each process")
+
+
+class BlockingContext[A: AbstractAsyncContextManager[Any, Any]](Blocking[A]):
+    """The base of those that have a ``with`` block."""
+
+    def __enter__(self) -> Self:
+        self._portal.enter(self._inner)
+        return self
+
+    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        self._portal.leave(self._inner, error)

@@ -56,7 +56,7 @@ class WatchAttempts:
                 with suppress(TimeoutError):
                     async with asyncio.timeout_at(self._patient_until):
                         await wait_readable([*self.streams.values()])
-            elif self._are_silent():
+            elif all(is_silent(connection, self._patience_seconds) for connection in self.streams):
                 self.avoid_members(pool)
                 self._patient_until = None
             else:
@@ -83,6 +83,3 @@ class WatchAttempts:
 
     def _answered(self) -> ClientStream | None:
         return next((stream for stream in self.streams.values() if stream.is_readable), None)
-
-    def _are_silent(self) -> bool:
-        return all(is_silent(connection, self._patience_seconds) for connection in self.streams)

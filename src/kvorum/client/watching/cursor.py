@@ -73,10 +73,6 @@ class WatchCursor:
         """Forget an incomplete revision, because a new stream sends all of it again."""
         self.fragments.clear()
 
-    def move_to(self, revision: int) -> None:
-        """Continue at a revision, because the earlier events are not wanted."""
-        self.next = revision
-
     def note_revision(self, revision: int) -> None:
         """Record a revision that the store has reached. The watch fails if it resumes at a lower one."""
         self.reached = max(self.reached, revision)
@@ -136,9 +132,6 @@ class ProgressRequests:
         """The stream on which the watch has asked by itself, because its member is reliable."""
         self._unanswered = 0
         """How often such a request was due since the last response."""
-
-    def want(self) -> None:
-        self.is_wanted = True
 
     def is_due(self, stream: object) -> bool:
         """Count an interval on the stream of a reliable member, and return whether to ask it.

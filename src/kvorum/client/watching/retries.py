@@ -31,7 +31,6 @@ class WatchRetries:
         return self._member_failures > limits.RETRIES
 
     def note_error(self, error: EtcdError) -> None:
-        """Record why a stream has ended, or could not be opened."""
         self.last_error = error.code, error.message
         self._member_failures = 0 if error.message == ERR_NO_LEADER.message else self._member_failures + 1
 

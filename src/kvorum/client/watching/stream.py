@@ -8,7 +8,6 @@ import logging
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from copy import copy
-from enum import Enum
 from typing import Any, Final, NamedTuple, final
 
 from kvorum.base.golang import MAX_INT64
@@ -46,23 +45,11 @@ _PROGRESS_REQUEST: Final = pb.WatchRequest(progress_request=pb.WatchProgressRequ
 
 
 @final
-class _Phase(Enum):
+class _Phase:
     """The life of a watch. Once a member has confirmed it, it is continued for as long as it takes."""
 
-    STARTING = False, False
-    ACTIVE = True, False
-    CLOSED = True, True
-    CLOSED_EARLY = False, True
-
-    def __init__(self, is_confirmed: bool, is_closed: bool) -> None:
-        self.is_confirmed = is_confirmed
-        self.is_closed = is_closed
-
-    def after_confirmation(self) -> _Phase:
-        return _Phase.CLOSED if self.is_closed else _Phase.ACTIVE
-
-    def after_close(self) -> _Phase:
-        return _Phase.CLOSED if self.is_confirmed else _Phase.CLOSED_EARLY
+    is_confirmed = False
+    is_closed = False
 
 
 @final
@@ -108,7 +95,7 @@ class WatchStream:
         """The stream on which a member has responded."""
         self._attempts = WatchAttempts(patience_seconds(timeout_seconds))
         self._finalizer = Finalizer(self._attempts.abandon)
-        self.phase = _Phase.STARTING
+        self.phase: Final = _Phase()
         self.cursor: Final = WatchCursor(self.request, start_revision)
         self.progress: Final = ProgressRequests()
         self.retries: Final = WatchRetries()
@@ -188,7 +175,7 @@ class WatchStream:
         if response.created:
             if not self.phase.is_confirmed and self.resumes:
                 self.keep_current()
-            self.phase = self.phase.after_confirmation()
+            self.phase.is_confirmed = True
             self.session.cluster_id = response.header.cluster_id or self.session.cluster_id
             self.retries.note_success()
             self._attempts.cancel()
@@ -235,7 +222,7 @@ class WatchStream:
 
     def request_progress(self) -> None:
         """Ask for progress on behalf of the reader, as soon as a member has confirmed the watch."""
-        self.progress.want()
+        self.progress.is_wanted = True
         if self.call is not None and self.phase.is_confirmed:
             self.call.write(_PROGRESS_REQUEST)
 
@@ -254,7 +241,7 @@ class WatchStream:
 
     def close(self) -> None:
         """End all streams and pauses, so that a waiting ``read`` or ``recover`` returns."""
-        self.phase = self.phase.after_close()
+        self.phase.is_closed = True
         if self.call is not None:
             self.call.cancel()
         self._attempts.cancel()
@@ -403,7 +390,7 @@ class WatchStream:
         """
         now = await self._range(self.cursor.probe())
         if now.header.revision >= written:
-            self.cursor.move_to(written + 1)
+            self.cursor.next = written + 1
 
     async def _unless_closed(self, work: Coroutine[Any, Any, None]) -> None:
         """Do something that ends early after ``close``, or if an earlier attempt gets an answer."""
@@ -430,11 +417,8 @@ class WatchStream:
         of its events: a deletion of 150,000 keys takes minutes in fragments, and a second without them.
         """
         is_too_large = error.code == RESOURCE_EXHAUSTED and not may_resume(error.code, error.message)
-        if (
-            self.request.fragment
-            or self._max_bytes
-            or not (is_too_large or call.need > limits.FRAGMENT_BYTES)
-        ):
+        is_large = is_too_large or call.need > limits.FRAGMENT_BYTES
+        if self.request.fragment or self._max_bytes or not is_large:
             return False
         self.request.fragment = True
         self._attempts.cancel()

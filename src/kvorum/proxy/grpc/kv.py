@@ -15,7 +15,7 @@ from typing import Final, final
 from google.protobuf.message import DecodeError, Message
 
 from kvorum.base import limits
-from kvorum.client.namespace import Namespace
+from kvorum.client.namespace import KeyRequest, Namespace
 from kvorum.errors import ERR_EMPTY_KEY, ERR_TOO_MANY_OPS
 from kvorum.net.grpc.messages import unreadable_message
 from kvorum.proto import rpc_pb2
@@ -63,23 +63,22 @@ class KvProxy:
     async def txn(self, message: bytes, send: SendRequest, _: Metadata) -> bytes:
         if not self._namespace:
             return await send(message)
-        request = parsed_txn(message)
-        self._namespace.enter_txn(request)
-        done = rpc_pb2.TxnResponse.FromString(await send(request.SerializeToString()))
-        self._namespace.leave_txn(done)
-        return done.SerializeToString()
+        return self._left(rpc_pb2.TxnResponse.FromString(await send(self._entered(parsed_txn(message)))))
 
-    def _entered(
-        self, request: rpc_pb2.RangeRequest | rpc_pb2.PutRequest | rpc_pb2.DeleteRangeRequest
-    ) -> bytes:
-        if not request.key:  # the prefix would make it valid
+    async def time_to_live(self, message: bytes, send: SendRequest, _: Metadata) -> bytes:
+        """Serve Lease.LeaseTimeToLive, whose response contains keys."""
+        answer = await send(message)
+        if not self._namespace or not parsed(rpc_pb2.LeaseTimeToLiveRequest, message).keys:
+            return answer
+        return self._left(rpc_pb2.LeaseTimeToLiveResponse.FromString(answer))
+
+    def _entered(self, request: KeyRequest | rpc_pb2.TxnRequest) -> bytes:
+        if not isinstance(request, rpc_pb2.TxnRequest) and not request.key:  # the prefix would make it valid
             raise ERR_EMPTY_KEY
         self._namespace.enter(request)
         return request.SerializeToString()
 
-    def _left(
-        self, answer: rpc_pb2.RangeResponse | rpc_pb2.PutResponse | rpc_pb2.DeleteRangeResponse
-    ) -> bytes:
+    def _left(self, answer: Message) -> bytes:
         self._namespace.leave(answer)
         return answer.SerializeToString()
 

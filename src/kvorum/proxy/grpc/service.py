@@ -8,16 +8,13 @@ from typing import Final
 
 from kvorum.client.namespace import Namespace
 from kvorum.net.grpc.server import GrpcServer
-from kvorum.proto import rpc_pb2
-from kvorum.proxy.grpc.kv import KvProxy, parsed
+from kvorum.proxy.grpc.kv import KvProxy
 from kvorum.proxy.grpc.leasing import LeasedKeys
 from kvorum.proxy.grpc.members import ClusterProxy
-from kvorum.proxy.grpc.passthrough import MethodWrapper, Passthrough, SendRequest
-from kvorum.proxy.grpc.upstream import Metadata
+from kvorum.proxy.grpc.passthrough import MethodWrapper, Passthrough
 from kvorum.proxy.grpc.watching import WatchProxy
 
 _KEEP_ALIVE: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
-_SERVER_STREAM: Final = "server_stream"
 
 READ_ONLY: Final = {
     "etcdserverpb.Lease": ("LeaseLeases",),
@@ -25,7 +22,6 @@ READ_ONLY: Final = {
     "etcdserverpb.Auth": ("AuthStatus", "Authenticate", "UserGet", "UserList", "RoleGet", "RoleList"),
     "v3electionpb.Election": ("Leader",),
 }
-"""Methods that change nothing."""
 
 MODIFYING: Final = {
     "etcdserverpb.KV": ("Compact",),
@@ -39,7 +35,6 @@ MODIFYING: Final = {
     "v3lockpb.Lock": ("Lock", "Unlock"),
     "v3electionpb.Election": ("Campaign", "Proclaim", "Resign"),
 }  # fmt: skip
-"""Methods that change data."""
 
 
 def install(
@@ -71,25 +66,11 @@ def install(
         sent = wrapper if leases is None else leases.wrap(wrapper, leases.senders[name])
         forward("etcdserverpb.KV", name, repeatable=name == "Range", wrapper=sent)
     forward("etcdserverpb.Cluster", "MemberList", repeatable=True, wrapper=members.member_list)
-    forward("etcdserverpb.Lease", "LeaseTimeToLive", repeatable=True, wrapper=_time_to_live(namespace))
+    forward("etcdserverpb.Lease", "LeaseTimeToLive", repeatable=True, wrapper=kv.time_to_live)
     streams = ["/etcdserverpb.Maintenance/Snapshot", "/v3electionpb.Election/Observe"]
     if not namespace:
         streams.append("/etcdserverpb.KV/RangeStream")
     for path in streams:
-        grpc.stream(path, passthrough.stream(path), _SERVER_STREAM)
+        grpc.stream(path, passthrough.stream(path), "server_stream")
     grpc.stream("/etcdserverpb.Watch/Watch", watch.watch)
     grpc.stream(_KEEP_ALIVE, passthrough.stream(_KEEP_ALIVE))
-
-
-def _time_to_live(namespace: Namespace) -> MethodWrapper:
-    """Return the wrapper of Lease.LeaseTimeToLive, whose response contains keys."""
-
-    async def wrapper(message: bytes, send: SendRequest, _: Metadata) -> bytes:
-        answer = await send(message)
-        if not namespace or not parsed(rpc_pb2.LeaseTimeToLiveRequest, message).keys:
-            return answer
-        told = rpc_pb2.LeaseTimeToLiveResponse.FromString(answer)
-        namespace.leave_lease(told)
-        return told.SerializeToString()
-
-    return wrapper

@@ -22,9 +22,6 @@ class Barrier(Blocking[AsyncBarrier]):
     Its key has no value. If one with a value has the name, the methods leave it alone and raise ValueError.
     """
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
     def hold(self) -> bool:
         """Make clients wait from now on. Return False if another call has done so already.
 

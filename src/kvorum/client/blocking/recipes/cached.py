@@ -8,12 +8,12 @@ from kvorum.client.errors import EtcdError
 from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.recipes.cached import AsyncCached, AsyncChanges
-from kvorum.client.threads.portal import Blocking
+from kvorum.client.threads.portal import Blocking, BlockingContext
 
 
 @final
 @guarded
-class Cached[T](Blocking[AsyncCached[T]], Mapping[str, T]):
+class Cached[T](BlockingContext[AsyncCached[T]], Mapping[str, T]):
     """The keys under a prefix, as a mapping in memory that follows the store.
 
         with client.cached("config/", json.loads) as config:
@@ -44,9 +44,6 @@ class Cached[T](Blocking[AsyncCached[T]], Mapping[str, T]):
             raises this error.
     """
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
     @property
     def stale(self) -> bool:
         """Whether the mapping may be out of date, because nothing brings the changes to it now.
@@ -60,10 +57,6 @@ class Cached[T](Blocking[AsyncCached[T]], Mapping[str, T]):
     def revision(self) -> int:
         """The revision that the mapping shows."""
         return self._inner.revision
-
-    def __enter__(self) -> Cached[T]:
-        self._portal.enter(self._inner)
-        return self
 
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         with suppress(EtcdError):  # the client is closed already
@@ -144,11 +137,7 @@ class Changes(Blocking[AsyncChanges]):
     one. It ends when the mapping is closed.
     """
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
     def __iter__(self) -> Changes:
-        self._inner.__aiter__()
         return self
 
     def __next__(self) -> int:

@@ -11,12 +11,12 @@ from kvorum.client.operations import Comparison
 from kvorum.client.recipes.election import AsyncElection, AsyncLeaders
 from kvorum.client.recipes.leading import BlockingLeading
 from kvorum.client.results import KeyValue
-from kvorum.client.threads.portal import Blocking
+from kvorum.client.threads.portal import BlockingContext
 
 
 @final
 @guarded
-class Election(Blocking[AsyncElection], BlockingLeading):
+class Election(BlockingContext[AsyncElection], BlockingLeading):
     """An election. Its leader has a value that all clients can read, such as an address.
 
     ``run_as_leader`` runs a function only while the process leads. To do the same by hand:
@@ -37,9 +37,6 @@ class Election(Blocking[AsyncElection], BlockingLeading):
     The election is the same as that of ``etcdctl elect``, the Election service, and ``concurrency.Election``
     of etcd's Go client.
     """
-
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
 
     @property
     def is_leader(self) -> bool:
@@ -65,13 +62,6 @@ class Election(Blocking[AsyncElection], BlockingLeading):
     def lost(self) -> bool:
         """Whether the client was elected, and may not be the leader any more. ``resign`` resets it."""
         return self._inner.lost
-
-    def __enter__(self) -> Election:
-        self._portal.enter(self._inner)
-        return self
-
-    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        self._portal.leave(self._inner, error)
 
     def campaign(self, value: Text, *, wait_seconds: Seconds | None = None) -> bool:
         """Become the leader.
@@ -124,7 +114,7 @@ class Election(Blocking[AsyncElection], BlockingLeading):
 
 @final
 @guarded
-class Leaders(Blocking[AsyncLeaders]):
+class Leaders(BlockingContext[AsyncLeaders]):
     """The leaders of an election, as an iterator.
 
         with client.election("scheduler").observe() as leaders:
@@ -135,24 +125,16 @@ class Leaders(Blocking[AsyncLeaders]):
     but never the last one. While there is no leader, or it cannot read the election, it waits.
     """
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
     @property
     def stale(self) -> bool:
         """Whether the observer is closed, or its last attempt to read the election has failed."""
         return self._inner.stale
-
-    def __enter__(self) -> Leaders:
-        self._portal.enter(self._inner)
-        return self
 
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         with suppress(EtcdError):  # the client is closed already
             self._portal.leave(self._inner, error)
 
     def __iter__(self) -> Leaders:
-        self._inner.__aiter__()
         return self
 
     def __next__(self) -> KeyValue:

@@ -7,12 +7,12 @@ from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.operations import Comparison
 from kvorum.client.recipes.lock import AsyncLock
 from kvorum.client.results import KeyValues
-from kvorum.client.threads.portal import Blocking
+from kvorum.client.threads.portal import BlockingContext
 
 
 @final
 @guarded
-class Lock(Blocking[AsyncLock]):
+class Lock(BlockingContext[AsyncLock]):
     """A lock that one client at a time can hold.
 
         with client.lock("reports") as lock:
@@ -40,9 +40,6 @@ class Lock(Blocking[AsyncLock]):
     The lock also excludes ``etcdctl lock``, the Lock service, and ``concurrency.Mutex`` of etcd's Go client.
     """
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
     @property
     def token(self) -> int:
         """A fencing token: a number that is larger than that of each earlier owner."""
@@ -60,13 +57,6 @@ class Lock(Blocking[AsyncLock]):
         It is also true while the user may not read the lock's key, until a read finds that key again.
         """
         return self._inner.lost
-
-    def __enter__(self) -> Lock:
-        self._portal.enter(self._inner)
-        return self
-
-    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        self._portal.leave(self._inner, error)
 
     def acquire(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Acquire the lock.

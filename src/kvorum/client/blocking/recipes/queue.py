@@ -14,7 +14,7 @@ from kvorum.client.recipes.queue import AsyncJob, AsyncQueue
 from kvorum.client.recipes.queueing.census import QueueCounts
 from kvorum.client.recipes.queueing.listing import QueuedItem, State
 from kvorum.client.results import KeyValue
-from kvorum.client.threads.portal import Blocking
+from kvorum.client.threads.portal import Blocking, BlockingContext
 
 
 @final
@@ -47,9 +47,6 @@ class Queue(Blocking[AsyncQueue]):
     A new item wakes only one of the waiting workers. If that worker has died, the next one takes over after
     about 5 seconds. The members need a ``--max-txn-ops`` of at least 32.
     """
-
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
 
     def put(
         self,
@@ -273,7 +270,7 @@ class Queue(Blocking[AsyncQueue]):
 
 @final
 @guarded
-class Job(Blocking[AsyncJob]):
+class Job(BlockingContext[AsyncJob]):
     """An item of a queue, which this worker has from the beginning of the block to its end.
 
     A worker that was paused, or cut off from the members, for ``ttl`` seconds has lost the item, and another
@@ -300,9 +297,6 @@ class Job(Blocking[AsyncJob]):
             item is lost.
         QueueStoppedError: The queue's ``stop`` was called.
     """
-
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
 
     @property
     def item(self) -> KeyValue:
@@ -352,10 +346,6 @@ class Job(Blocking[AsyncJob]):
             LeaseNotFoundError: The job was lost, and another worker has dealt with the item.
         """
         self._portal.finish(self._inner.reject(reason))
-
-    def __enter__(self) -> Job:
-        self._portal.enter(self._inner)
-        return self
 
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         self._portal.leave(self._inner, error, *_[:1])

@@ -8,7 +8,7 @@ from kvorum.client.errors import EtcdError
 from kvorum.client.expiry import Seconds, Ttl
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.recipes.registry import AsyncInstances, AsyncRegistration, AsyncRegistry, Instance
-from kvorum.client.threads.portal import Blocking
+from kvorum.client.threads.portal import Blocking, BlockingContext
 
 
 @final
@@ -32,9 +32,6 @@ class Registry(Blocking[AsyncRegistry]):
 
     The keys are those of ``naming/endpoints`` of etcd's Go client, so gRPC clients in Go find the instances.
     """
-
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
 
     def register(
         self, address: str, metadata: Any = None, *, ttl: Ttl = 10, wait_seconds: Seconds | None = None
@@ -66,28 +63,18 @@ class Registry(Blocking[AsyncRegistry]):
 
 @final
 @guarded
-class Registration(Blocking[AsyncRegistration]):
+class Registration(BlockingContext[AsyncRegistration]):
     """An instance of a service, registered from the beginning of the block to its end."""
-
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
 
     @property
     def lost(self) -> bool:
         """Whether the instance may be missing from the list now, or nothing keeps it there any more."""
         return self._inner.lost
 
-    def __enter__(self) -> Registration:
-        self._portal.enter(self._inner)
-        return self
-
-    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        self._portal.leave(self._inner, error)
-
 
 @final
 @guarded
-class Instances(Blocking[AsyncInstances]):
+class Instances(BlockingContext[AsyncInstances]):
     """The instances of a service, as an iterator that returns all of them after each change.
 
         with client.registry("services/web").follow() as web:
@@ -97,24 +84,16 @@ class Instances(Blocking[AsyncInstances]):
     The first result comes at once. During an outage or a refusal, the last list stays, and is ``stale``.
     """
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
     @property
     def stale(self) -> bool:
         """Whether the list may be out of date, because the client does not follow the store now."""
         return self._inner.stale
-
-    def __enter__(self) -> Instances:
-        self._portal.enter(self._inner)
-        return self
 
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         with suppress(EtcdError):  # the client is closed already
             self._portal.leave(self._inner, error)
 
     def __iter__(self) -> Instances:
-        self._inner.__aiter__()
         return self
 
     def __next__(self) -> Sequence[Instance]:

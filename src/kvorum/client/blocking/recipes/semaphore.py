@@ -5,12 +5,12 @@ from typing import final
 from kvorum.client.expiry import Seconds
 from kvorum.client.interruptions.blocks import guarded
 from kvorum.client.recipes.semaphore import AsyncSemaphore
-from kvorum.client.threads.portal import Blocking
+from kvorum.client.threads.portal import BlockingContext
 
 
 @final
 @guarded
-class Semaphore(Blocking[AsyncSemaphore]):
+class Semaphore(BlockingContext[AsyncSemaphore]):
     """A lock that a fixed number of clients can hold at the same time.
 
         with client.semaphore("downloads", 5):
@@ -28,9 +28,6 @@ class Semaphore(Blocking[AsyncSemaphore]):
     them.
     """
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
     @property
     def lost(self) -> bool:
         """Whether a place that was taken with this object may have been lost.
@@ -38,13 +35,6 @@ class Semaphore(Blocking[AsyncSemaphore]):
         With ``hold_seconds``, a task or thread that has a place learns only about that one.
         """
         return self._inner.lost
-
-    def __enter__(self) -> Semaphore:
-        self._portal.enter(self._inner)
-        return self
-
-    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        self._portal.leave(self._inner, error)
 
     def acquire(self, *, wait_seconds: Seconds | None = None) -> bool:
         """Take a place.

@@ -22,9 +22,6 @@ class Transaction(Blocking[AsyncTransaction]):
     counts as one write, and one more for each key that is then put into it.
     """
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "", 1)
-
     @property
     def revision(self) -> int:
         """The revision that the transaction reads, and after its end the one that it has written."""

@@ -8,12 +8,13 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final, final
+from typing import Final, final
 
 from kvorum.client import limits
 from kvorum.client.core import CoreClient
 from kvorum.client.errors import EtcdError, LeaseNotFoundError, NoSpaceError
 from kvorum.client.expiry import Ttl
+from kvorum.client.interruptions.background import linger
 from kvorum.client.operations import Comparison, Delete, Get, Operation, Put, Txn, lease_of, missing, version
 from kvorum.client.recipes.leases import revoke
 from kvorum.client.recipes.queueing.tickets import CLAIM, Ticket, Tickets, ranges, reads_of
@@ -119,11 +120,8 @@ class Claim:
         found = await client.range(self._key)
         is_done = self._is_in_doubt
         for ticket in self._tickets.parse(found):
-            writes = [
-                Delete(ticket.key),
-                Delete(ticket.key + CLAIM),
-                await outcome(client, ticket, found.revision),
-            ]
+            moved = await outcome(client, ticket, found.revision)
+            writes = [Delete(ticket.key), Delete(ticket.key + CLAIM), moved]
             self._is_in_doubt = True
             is_done = bool(await client.txn([ticket.unchanged], writes)) or is_done
         self.may_have_item = False
@@ -169,16 +167,3 @@ class Claim:
     def _lose(self) -> None:
         if self.lease._grant is not None:
             self._client._session.renewals.remove(self.lease._grant)
-
-
-async def linger(task: asyncio.Future[Any], seconds: float) -> None:
-    """Wait for a cleanup, and only then pass on a cancellation. The program may close the client next."""
-    now = asyncio.get_running_loop().time
-    until, cancelled = now() + seconds, None
-    while not task.done() and now() < until:
-        try:
-            await asyncio.wait([task], timeout=until - now())
-        except asyncio.CancelledError as error:  # anyio repeats its cancellation
-            cancelled = error
-    if cancelled is not None:
-        raise cancelled

@@ -57,8 +57,10 @@ class Search:
                 due, seconds = await self._due(client, delays[0], is_idle=not free)
             if (lost or due) and (may_move or not free):
                 moves = [(ticket, self._after_loss(ticket, ready.revision)) for ticket in lost]
+                moves += [(ticket, tickets.ready(ticket)) for ticket in due]
                 try:
-                    await self._move(client, moves + [(ticket, tickets.ready(ticket)) for ticket in due])
+                    for batch in batches(moves):
+                        await client.txn(then=[Txn([at.unchanged], [Delete(at.key), to]) for at, to in batch])
                     may_move = False  # a flood of due items must not keep the worker from working
                     continue
                 except NoSpaceError:  # ``get`` can take them from where they are
@@ -69,7 +71,6 @@ class Search:
             return Found(free[: min(same, limits.QUEUE_CANDIDATES)], ready.revision, seconds)
 
     async def wait_freed(self, wait: Wait, found: Found) -> None:
-        """Wait until an item may have become free."""
         await wait.change(prefix(self.tickets.all), found.revision, found.seconds, wanted=self._is_freed())
 
     async def _read(self, client: CoreClient) -> list[KeyValues]:
@@ -135,10 +136,6 @@ class Search:
             _LOGGER.warning("%s sets an item aside: %s", self.tickets.subject, _ABANDONED)
             return self.tickets.failed(ticket, _ABANDONED)
         return self.tickets.ready(ticket if ticket.attempts == 1 else ticket.behind(revision))
-
-    async def _move(self, client: CoreClient, moves: Sequence[tuple[Ticket, Put]]) -> None:
-        for batch in batches(moves):
-            await client.txn(then=[Txn([old.unchanged], [Delete(old.key), new]) for old, new in batch])
 
     def _is_freed(self) -> Callable[[Event], bool]:
         """Return a function that tells whether an event may free an item.

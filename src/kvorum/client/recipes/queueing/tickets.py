@@ -77,7 +77,6 @@ class Ticket(NamedTuple):
 
     @property
     def has_id(self) -> bool:
-        """Whether the item was put with an ID."""
         return len(self.item) == _HASH_DIGITS
 
     @property
@@ -147,7 +146,6 @@ class Tickets:
         self.hints: Final = known.setdefault(self.all, Hints())
 
     def wait(self, client: CoreClient, seconds: Seconds | None = None) -> Wait:
-        """Return a wait of a worker."""
         return Wait(client, self.subject, seconds, has_worked=self.hints.has_worked)
 
     def keys(self, kind: str) -> KeyRange:
@@ -197,10 +195,8 @@ class Tickets:
 
     def creation(self, ticket: Ticket, due: int = 0) -> list[Put]:
         """Return the writes for a new item, without its value."""
-        return [
-            self.ready(ticket, due),
-            *([Put(self.key("ids", ticket.item), ticket.id)] if ticket.has_id else []),
-        ]
+        ids = [Put(self.key("ids", ticket.item), ticket.id)] if ticket.has_id else []
+        return [self.ready(ticket, due), *ids]
 
     async def add(
         self,
@@ -306,7 +302,6 @@ class Tickets:
 
 
 def reads_of(done: TxnResult) -> list[KeyValues]:
-    """Return what a transaction has read."""
     found = [result for result in done.results if isinstance(result, KeyValues)]
     return [KeyValues(result, result.total, result.more, done.revision) for result in found]
 
