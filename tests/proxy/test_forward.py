@@ -33,8 +33,7 @@ async def proxy(*members: str) -> AsyncIterator[tuple[Url, HttpClient]]:
     client, http = HttpClient(), HttpServer(log)
     director = Director(5.0, lambda _: None)
     assert not director.refresh(members)
-    clock = asyncio.get_running_loop().time
-    forwarder = Forwarder(client, director, HttpProxyMetrics(), (5.0, 5.0), clock, log)
+    forwarder = Forwarder(client, director, HttpProxyMetrics(), (5.0, 5.0), log)
     http.route("*", "/", forwarder.handle)
     listener = Listener(log, http1=http, http2=GrpcServer(GrpcOptions()))
     url = listener.bind([parse_url("http://127.0.0.1:0")])[0]

@@ -16,7 +16,7 @@ from kvorum.base.urls import parse_cluster
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.config.settings import Config, ConfigError
 from kvorum.net.http1.client import HttpClient
-from kvorum.runtime.system.file_sync import make_folder, sync_file, sync_name
+from kvorum.runtime.system.file_sync import sync_file, sync_name
 from kvorum.runtime.system.regular_files import read_file
 from kvorum.telemetry.logging import Logger
 lazy from kvorum.cluster.discovery import dns_bootstrap
@@ -31,10 +31,6 @@ class ClusterFile:
 
     def __init__(self, data_dir: Path) -> None:
         self.path: Final = data_dir / DIRECTORY / "cluster"
-
-    def prepare(self) -> None:
-        """Create the directory. Raises OSError."""
-        make_folder(self.path.parent)
 
     def read(self) -> list[str] | None:
         """Return the peer URLs, or None if there is no file.
@@ -73,15 +69,26 @@ async def find_peers(config: Config, file: ClusterFile, log: Logger) -> list[str
         DiscoveryError: ``--discovery`` finds no cluster.
         OSError: The file cannot be read.
     """
-    remembered = file.read()
-    if remembered is not None:
-        _log_ignored(config, file, log)
-        log.info(
-            "proxy using peer URLS from cluster file",
-            {"peer-urls": remembered, "cluster-file": str(file.path)},
-        )
+    if (remembered := file.read()) is not None:
+        about = {"cluster-file": str(file.path)}
+        for flag, what in (("discovery", "discovery token"), ("discovery-srv", "DNS SRV discovery")):
+            if config.value(flag):
+                text = (
+                    f"{what} ignored since the proxy has already been initialized; valid cluster file found"
+                )
+                log.warn(text, about)
+        log.info("proxy using peer URLS from cluster file", {"peer-urls": remembered, **about})
         return remembered
-    urls = _urls_of(await _cluster_of(config, log))
+    if config.value("discovery"):
+        cluster = await resolve_cluster.fetch_members(config, log)
+    elif config.value("discovery-srv"):
+        cluster = await dns_bootstrap.fetch_members(config, log)
+    else:
+        cluster = config.initial_cluster
+    try:
+        urls = sorted(str(url) for urls in parse_cluster(cluster).values() for url in urls)
+    except ValueError as error:
+        raise ConfigError(f"error setting up initial cluster: {error}") from None
     log.info("proxy using peer URLS", {"peer-urls": urls})
     return urls
 
@@ -99,28 +106,3 @@ async def fetch_members(client: HttpClient, peer_urls: Sequence[str]) -> tuple[l
         if peers:
             return clients, peers
     return None
-
-
-def _log_ignored(config: Config, file: ClusterFile, log: Logger) -> None:
-    for flag, what in (("discovery", "discovery token"), ("discovery-srv", "DNS SRV discovery")):
-        if config.value(flag):
-            log.warn(
-                f"{what} ignored since the proxy has already been initialized; valid cluster file found",
-                {"cluster-file": str(file.path)},
-            )
-
-
-async def _cluster_of(config: Config, log: Logger) -> str:
-    if config.value("discovery"):
-        return await resolve_cluster.fetch_members(config, log)
-    if config.value("discovery-srv"):
-        return await dns_bootstrap.fetch_members(config, log)
-    return config.initial_cluster
-
-
-def _urls_of(cluster: str) -> list[str]:
-    try:
-        members = parse_cluster(cluster)
-    except ValueError as error:
-        raise ConfigError(f"error setting up initial cluster: {error}") from None
-    return sorted(str(url) for urls in members.values() for url in urls)

@@ -6,30 +6,24 @@ restores endpoints that failed before. Sans-IO. Source of behaviour: etcd
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final, final
 
 from kvorum.base.urls import Url, parse_url
 
 
 @final
+@dataclass(slots=True, eq=False)
 class Endpoint:
     """One client URL. It is excluded until ``available_at`` (seconds of the loop's clock)."""
 
-    __slots__ = ("available_at", "url")
-
-    def __init__(self, url: Url) -> None:
-        self.url: Final = url
-        self.available_at = 0.0
+    url: Url
+    available_at: float = 0.0
 
 
 @final
 class Director:
-    """The endpoints of the v2 proxy.
-
-    Args:
-        failure_wait: Seconds for which a failed endpoint is excluded (``--proxy-failure-wait``).
-        shuffle: Puts a list into random order.
-    """
+    """The endpoints of the v2 proxy. A failed one is excluded for ``failure_wait`` seconds."""
 
     def __init__(self, failure_wait: float, shuffle: Callable[[list[Endpoint]], None]) -> None:
         self._failure_wait: Final = failure_wait

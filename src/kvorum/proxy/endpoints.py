@@ -7,14 +7,15 @@ accepts all of them. Source of behaviour: etcd ``server/etcdmain/util.go``, ``cl
 
 import asyncio
 import os
-from dataclasses import dataclass, replace
-from typing import Final
+from collections.abc import Mapping
+from contextlib import closing
+from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from kvorum.base.host_port import split_host_port
-from kvorum.net.tls.dial import ClientHandshake, ClientTls
+from kvorum.config.flags import Value
+from kvorum.net.tls.dial import ClientTls
 from kvorum.net.tls.info import TlsError, TlsInfo
-from kvorum.proxy.load_balancer import GatewayEndpoint
 from kvorum.telemetry.logging import Logger
 lazy from kvorum.cluster.discovery.srv import LookupFailedError, Resolver, client_targets
 
@@ -25,81 +26,67 @@ class EndpointError(Exception):
     """There are no endpoints, or one is invalid. The user gets one line, and the exit code is 1."""
 
 
-@dataclass(frozen=True)
-class SrvDiscovery:
-    """The values of ``--discovery-srv`` and its related flags."""
-
-    domain: str
-    service_name: str
-    insecure: bool
-    ca_file: str
-
-
-@dataclass(frozen=True)
-class DiscoveredEndpoint:
+class DiscoveredEndpoint(NamedTuple):
     url: str
     priority: int = 0
     weight: int = 0
 
 
-async def discover(discovery: SrvDiscovery, log: Logger) -> list[DiscoveredEndpoint]:
-    """Return the endpoints in the domain's SRV records, or none if no domain is set.
+async def find_endpoints(values: Mapping[str, Value], ca_file: str, log: Logger) -> list[DiscoveredEndpoint]:
+    """Return the endpoints in the SRV records of ``--discovery-srv``, or else those of ``--endpoints``.
 
     Raises:
-        EndpointError: The DNS lookup failed, or the CA file cannot be used.
+        EndpointError: There are none, the DNS lookup failed, or the CA file cannot be used.
     """
-    if not discovery.domain:
-        return []
+    found = await _discover(values, ca_file, log) if values["discovery-srv"] else []
+    given = values["endpoints"]
+    assert isinstance(given, tuple)
+    found = found or [DiscoveredEndpoint(str(url)) for url in given if url]
+    if not found:
+        raise EndpointError("no endpoints found")
+    return found
+
+
+async def _discover(values: Mapping[str, Value], ca_file: str, log: Logger) -> list[DiscoveredEndpoint]:
+    domain = str(values["discovery-srv"])
     try:
-        names = Resolver(os.environ)
-        targets = await client_targets(names, discovery.domain, discovery.service_name)
+        targets = await client_targets(Resolver(os.environ), domain, str(values["discovery-srv-name"]))
     except LookupFailedError as error:
         raise EndpointError(str(error)) from None
     found = [DiscoveredEndpoint(url, target.priority, target.weight) for url, target in targets]
-    about = {"srv-server": discovery.domain, "endpoints": [one.url for one in found]}
+    about = {"srv-server": domain, "endpoints": [one.url for one in found]}
     log.info("discovered cluster from SRV", about)
-    if discovery.insecure:
+    if values["insecure-discovery"]:
         return found
     log.info("validating discovered SRV endpoints", about)
-    valid, problems = await _validated(found, discovery, log)
+    try:
+        tls = ClientTls.load(TlsInfo(trusted_ca_file=ca_file), log)
+    except TlsError as error:
+        raise EndpointError(str(error)) from None
+    problems = [await _tls_problem(one.url, domain, tls) for one in found]
+    valid = [one for one, problem in zip(found, problems, strict=True) if not problem]
     about["endpoints"] = [one.url for one in valid]
-    if problems:
-        log.warn("failed to validate discovered endpoints", about, error=",".join(problems))
+    if any(problems):
+        log.warn("failed to validate discovered endpoints", about, error=",".join(filter(None, problems)))
     else:
         log.info("using validated discovered SRV endpoints", about)
     return valid
 
 
-async def _validated(
-    found: list[DiscoveredEndpoint], discovery: SrvDiscovery, log: Logger
-) -> tuple[list[DiscoveredEndpoint], list[str]]:
-    """Return the endpoints with a valid certificate for the domain, and the errors of the others."""
-    valid, problems = [], []
+async def _tls_problem(url: str, domain: str, tls: ClientTls) -> str:
+    """Return why an endpoint has no valid certificate for the domain, or an empty string."""
+    if not url.startswith("https://"):
+        return f'"{url}" is insecure'
+    host, port = host_and_port(url)
     try:
-        tls = ClientTls.load(replace(TlsInfo(), trusted_ca_file=discovery.ca_file), log)
-    except TlsError as error:
-        raise EndpointError(str(error)) from None
-    for one in found:
-        if not one.url.startswith("https://"):
-            problems.append(f'"{one.url}" is insecure')
-            continue
-        host, port = host_and_port(one.url)
-        try:
-            async with asyncio.timeout(_DIAL_SECONDS):
-                await _shake_hands(await tls.new_handshake(discovery.domain, f"{host}:{port}"), host, port)
-        except (OSError, TlsError, ValueError) as error:
-            problems.append(f"{host}:{port}: {error}")
-        else:
-            valid.append(one)
-    return valid, problems
-
-
-async def _shake_hands(handshake: ClientHandshake, host: str, port: int) -> None:
-    transport, _ = await asyncio.get_running_loop().create_connection(lambda: handshake, host, port)
-    try:
-        await handshake.secured(asyncio.Protocol())
-    finally:
-        transport.close()
+        async with asyncio.timeout(_DIAL_SECONDS):
+            handshake = await tls.new_handshake(domain, f"{host}:{port}")
+            transport, _ = await asyncio.get_running_loop().create_connection(lambda: handshake, host, port)
+            with closing(transport):
+                await handshake.secured(asyncio.Protocol())
+    except (OSError, TlsError, ValueError) as error:
+        return f"{host}:{port}: {error}"
+    return ""
 
 
 def host_and_port(endpoint: str) -> tuple[str, int]:
@@ -111,13 +98,3 @@ def host_and_port(endpoint: str) -> tuple[str, int]:
         return host.removesuffix("."), int(port)
     except ValueError:
         raise EndpointError(f'error parsing endpoint "{endpoint}"') from None
-
-
-def gateway_endpoints(found: list[DiscoveredEndpoint], endpoints: tuple[str, ...]) -> list[GatewayEndpoint]:
-    """Return the discovered endpoints, or else the given ones. Raises EndpointError if there are none."""
-    if found:
-        return [GatewayEndpoint(*host_and_port(one.url), one.priority, one.weight) for one in found]
-    remotes = [GatewayEndpoint(*host_and_port(endpoint)) for endpoint in endpoints if endpoint]
-    if not remotes:
-        raise EndpointError("no endpoints found")
-    return remotes

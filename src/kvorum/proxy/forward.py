@@ -11,7 +11,7 @@ always does with etcd's proxy. Source of other behaviour: etcd ``server/proxy/ht
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Final, final
 from urllib.parse import urlencode
@@ -22,7 +22,7 @@ from kvorum.net.http1.client import SAFE_METHODS, HttpClient, Response, renewal
 from kvorum.net.http1.client_connection import NotSentError
 from kvorum.net.http1.router import path_of_absolute
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
-from kvorum.proxy.director import Director, Endpoint
+from kvorum.proxy.director import Director
 from kvorum.proxy.limits import GATEWAY_PIECE_BYTES, PROXY_RETRY_SECONDS, PROXY_WHOLE_BODY_BYTES
 from kvorum.proxy.metrics import HttpProxyMetrics
 from kvorum.telemetry.logging import Logger
@@ -54,12 +54,8 @@ class _FailedError(Exception):
 class Forwarder:
     """Forwards requests of clients to members.
 
-    Args:
-        client: Connects to members, within ``--proxy-dial-timeout``.
-        director: Chooses the members.
-        seconds: Longest wait for bytes of a response (``--proxy-read-timeout``, None for no limit), and
-            longest time in which a member reads nothing of a request (``--proxy-write-timeout``).
-        clock: The loop's clock.
+    ``seconds`` has the longest wait for bytes of a response (``--proxy-read-timeout``, None for no limit),
+    and the longest time in which a member reads nothing of a request (``--proxy-write-timeout``).
     """
 
     def __init__(
@@ -68,14 +64,13 @@ class Forwarder:
         director: Director,
         metrics: HttpProxyMetrics,
         seconds: tuple[float | None, float],
-        clock: Callable[[], float],
         log: Logger,
     ) -> None:
         self._client: Final = client
         self._director: Final = director
         self._metrics: Final = metrics
         self._read_seconds, self._write_seconds = seconds
-        self._clock: Final = clock
+        self._clock: Final = asyncio.get_running_loop().time
         self._log: Final = log
 
     async def handle(self, request: HttpRequest) -> HttpResponse:
@@ -136,7 +131,8 @@ class Forwarder:
             except (OSError, TimeoutError) as error:
                 self._metrics.dropped[request.method, "failed_sending_request"] += 1
                 self._log.info("failed to direct request", url=str(endpoint.url) + request.path, error=error)
-                self._exclude(endpoint)
+                if self._director.failed(endpoint, self._clock()):
+                    self._log.info("marked endpoint unavailable", endpoint=str(endpoint.url))
                 if request.method not in SAFE_METHODS and not isinstance(error, NotSentError):
                     refusal = None  # an earlier member's refusal would claim that nothing was written
                     break
@@ -153,10 +149,6 @@ class Forwarder:
             return refusal
         message = f"unable to get response from {asked} endpoint(s)"
         raise _FailedError(502, message, "failed_getting_response")
-
-    def _exclude(self, endpoint: Endpoint) -> None:
-        if self._director.failed(endpoint, self._clock()):
-            self._log.info("marked endpoint unavailable", endpoint=str(endpoint.url))
 
     async def _whole(self, answer: Response, size: int) -> bytes:
         async with answer, asyncio.timeout(self._read_seconds) as deadline:
@@ -176,20 +168,21 @@ class Forwarder:
         is_stream = request.query().get("stream", [""])[0] in _TRUE
         index = _next_index(request, answer)
         while True:
-            lines = _Lines()
+            rest, has_event = b"", False
             async with answer:
                 try:
                     while piece := await self._read(answer):
-                        for line in lines.take(piece):
-                            index = _index_after(line, index)
-                            yield line
-                    if lines.rest:
-                        yield lines.rest
-                    if lines.any or not is_stream:
+                        *lines, rest = (rest + piece).split(b"\n")
+                        for line in lines:
+                            index, has_event = _index_after(line, index), True
+                            yield line + b"\n"
+                    if rest:
+                        yield rest
+                    if has_event or not is_stream:
                         return
                 except OSError as error:
-                    if lines.any and not is_stream:
-                        return  # the client has its event
+                    if has_event and not is_stream:
+                        return
                     self._log.info("watch resumed on another member", index=index, error=error)
             answer = await self._retry(request, _from_index(request, index))
             # The client already has status 200, and would take an error for an event.
@@ -213,19 +206,6 @@ async def _in_pieces(body: bytes) -> AsyncIterator[bytes]:
     """Yield a large body in pieces, so that a member that stops reading is noticed after each piece."""
     for at in range(0, len(body), GATEWAY_PIECE_BYTES):
         yield body[at : at + GATEWAY_PIECE_BYTES]
-
-
-@final
-class _Lines:
-    def __init__(self) -> None:
-        self.rest = b""
-        self.any = False
-
-    def take(self, piece: bytes) -> list[bytes]:
-        """Add a piece of the body. Return the lines that are now complete."""
-        *lines, self.rest = (self.rest + piece).split(b"\n")
-        self.any = self.any or bool(lines)
-        return [line + b"\n" for line in lines]
 
 
 def _passed_on(request: HttpRequest) -> list[tuple[str, str]]:
@@ -279,7 +259,6 @@ def _next_index(request: HttpRequest, answer: Response) -> int:
 
 
 def _index_after(line: bytes, index: int) -> int:
-    """Return the index after an event."""
     try:
         return int(json.loads(line)["node"]["modifiedIndex"]) + 1
     except ValueError, KeyError, TypeError:

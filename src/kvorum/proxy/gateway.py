@@ -9,7 +9,7 @@ from typing import Final
 from kvorum.base.duration import Duration
 from kvorum.config.flags import BOOL, DURATION, LIST, STRING, Flag, Value
 from kvorum.net.sockets import listen_tcp
-from kvorum.proxy.endpoints import EndpointError, SrvDiscovery, discover, gateway_endpoints, host_and_port
+from kvorum.proxy.endpoints import EndpointError, find_endpoints, host_and_port
 from kvorum.proxy.load_balancer import GatewayEndpoint
 from kvorum.proxy.tcp import Gateway
 from kvorum.runtime.system.health_socket import answer_health_checks
@@ -17,7 +17,6 @@ from kvorum.runtime.system.systemd import notify_ready
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.redaction import without_credentials
 
-_CA: Final = "CA that verifies endpoints from SRV records."
 FLAGS: Final = {
     flag.name: flag
     for flag in (
@@ -25,7 +24,7 @@ FLAGS: Final = {
         Flag("discovery-srv", STRING, "", "Domain whose SRV records name the endpoints."),
         Flag("discovery-srv-name", STRING, "", "Suffix of the records' service name."),
         Flag("insecure-discovery", BOOL, "false", "Accept endpoints from SRV records without valid TLS."),
-        Flag("trusted-ca-file", STRING, "", _CA),
+        Flag("trusted-ca-file", STRING, "", "CA that verifies endpoints from SRV records."),
         Flag("endpoints", LIST, "127.0.0.1:2379", "Comma-separated endpoints."),
         Flag("retry-delay", DURATION, "1m0s", "Pause before a failed endpoint is retried."),
     )
@@ -49,11 +48,8 @@ async def start(values: Mapping[str, Value], log: Logger) -> int:
 
 async def _prepare(values: Mapping[str, Value], log: Logger) -> tuple[list[GatewayEndpoint], socket.socket]:
     """Find the endpoints and open the listening socket. Raises EndpointError or OSError."""
-    domain, service, ca = (str(values[n]) for n in ("discovery-srv", "discovery-srv-name", "trusted-ca-file"))
-    found = await discover(SrvDiscovery(domain, service, bool(values["insecure-discovery"]), ca), log)
-    endpoints = values["endpoints"]
-    assert isinstance(endpoints, tuple)
-    remotes = gateway_endpoints(found, tuple(str(endpoint) for endpoint in endpoints))
+    found = await find_endpoints(values, str(values["trusted-ca-file"]), log)
+    remotes = [GatewayEndpoint(*host_and_port(one.url), one.priority, one.weight) for one in found]
     address = str(values["listen-addr"])
     try:
         host, port = host_and_port(address)

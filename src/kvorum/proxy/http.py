@@ -32,12 +32,12 @@ from kvorum.proxy.limits import PROXY_EMPTY_REFRESH_SECONDS, PROXY_GRACE_SECONDS
 from kvorum.proxy.metrics import HttpProxyMetrics
 from kvorum.proxy.process import serve
 from kvorum.proxy.security import member_tls, monitor_expiry, serving_tls
+from kvorum.runtime.system.file_sync import make_folder
 from kvorum.runtime.system.health_socket import answer_health_checks
 from kvorum.runtime.system.systemd import notify_ready
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.redaction import without_credentials
 
-READONLY: Final = "readonly"
 _MS: Final = 1000
 
 
@@ -79,13 +79,11 @@ class HttpProxy:
         self._metrics: Final = HttpProxyMetrics()
         self._director: Final = Director(config.proxy_failure_wait / _MS, random.shuffle)
         self._peers: list[str] = []
-        self._clients: list[str] = []
-        self._found = False
         self._expiry: ExpiryMonitor
         self._client: HttpClient
         self._peer_client: HttpClient
         self._listener: Listener
-        self._refreshing: asyncio.Task[None] | None = None
+        self._refreshing: asyncio.Task[None]
 
     async def start(self) -> None:
         """Find the cluster and its members, and serve clients.
@@ -98,21 +96,18 @@ class HttpProxy:
         to_clients, to_peers = member_tls(config, log)
         self._client = HttpClient(tls=to_clients, connect_seconds=dial)
         self._peer_client = HttpClient(tls=to_peers, connect_seconds=dial)
-        self._file.prepare()
+        make_folder(self._file.path.parent)
         self._peers = await find_peers(config, self._file, log)
         await self._refresh()
         http = HttpServer(log, gate=AccessController(config.cors, browsers=self._browser_guard()))
         read = config.proxy_read_timeout / _MS or None
-        clock = asyncio.get_running_loop().time
         write = config.proxy_write_timeout / _MS or limits.PEER_SNAPSHOT_STALL_SECONDS
-        forwarder = Forwarder(self._client, self._director, self._metrics, (read, write), clock, log)
-        handle = forwarder.handle
-        is_readonly = config.proxy == READONLY
+        handle = Forwarder(self._client, self._director, self._metrics, (read, write), log).handle
 
         async def only_read(request: HttpRequest) -> HttpResponse:
             return await handle(request) if request.method == "GET" else HttpResponse(501, b"", ())
 
-        http.route("*", "/", only_read if is_readonly else handle, long_poll=True)
+        http.route("*", "/", only_read if config.proxy == "readonly" else handle, long_poll=True)
         http.route("GET", "/v2/config/local/proxy", self._show)
         http.route("*", "/metrics", lambda _: HttpResponse(200, self._metrics.registry.render()))
         tls = serving_tls(config, self._file.path.parent, log)
@@ -131,8 +126,7 @@ class HttpProxy:
     async def stop(self) -> None:
         """Let running requests finish for a moment, then close."""
         self._expiry.stop()
-        if self._refreshing is not None:
-            self._refreshing.cancel()
+        self._refreshing.cancel()
         await self._listener.stop(PROXY_GRACE_SECONDS)
         for client in (self._client, self._peer_client):
             client.close()
@@ -159,11 +153,11 @@ class HttpProxy:
 
     async def _refresh_forever(self) -> None:
         loop = asyncio.get_running_loop()
-        usual = self._config.proxy_refresh_interval / _MS
+        usual, has_found = self._config.proxy_refresh_interval / _MS, False
         while True:
             endpoints = [str(one.url) for one in self._director.available(loop.time())]
-            if endpoints and not self._found:
-                self._found = True
+            if endpoints and not has_found:
+                has_found = True
                 self._log.info("endpoints found", endpoints=endpoints)
             # without any member, half a minute is too long to wait for the next attempt
             keeps_interval = bool(endpoints) or usual < PROXY_LONG_REFRESH_SECONDS
@@ -171,13 +165,12 @@ class HttpProxy:
             await self._refresh()
 
     async def _refresh(self) -> None:
-        """Fetch the list of members and store it."""
         found = await fetch_members(self._peer_client, self._peers)
         if found is None:
             self._log.warn("failed to get cluster from remote peers", {"peer-urls": self._peers})
-            self._clients = []
+            clients: list[str] = []
         else:
-            self._clients, peers = found
+            clients, peers = found
             try:
                 self._file.write(peers)
             except OSError as error:
@@ -185,5 +178,5 @@ class HttpProxy:
             if peers != self._peers:
                 self._log.info("proxy updated peer URLs", {"from": self._peers, "to": peers})
                 self._peers = peers
-        for text in self._director.refresh(self._clients):
+        for text in self._director.refresh(clients):
             self._log.info("upstream URL invalid", url=text)

@@ -6,7 +6,10 @@ endpoint has a weight, they take turns. Sans-IO: random numbers are an argument.
 ``server/proxy/tcpproxy/userspace.go``, after RFC 2782.
 """
 
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import accumulate
 from typing import Final, final
 
 from kvorum.base.host_port import join_host_port
@@ -16,30 +19,22 @@ _UNWEIGHTED_SHARE: Final = 100
 
 
 @final
+@dataclass(slots=True, eq=False)
 class GatewayEndpoint:
-    __slots__ = ("active", "host", "port", "priority", "weight")
-
-    def __init__(self, host: str, port: int, priority: int = 0, weight: int = 0) -> None:
-        self.host: Final = host
-        self.port: Final = port
-        self.priority: Final = priority
-        self.weight: Final = weight
-        self.active = True
+    host: str
+    port: int
+    priority: int = 0
+    weight: int = 0
+    active: bool = True
 
     @property
     def address(self) -> str:
-        """``host:port``."""
         return join_host_port(self.host, self.port)
 
 
 @final
 class LoadBalancer:
-    """The gateway's endpoints and the choice among them.
-
-    Args:
-        remotes: The endpoints, at least one.
-        below: Returns a random number from 0 to below its argument.
-    """
+    """The choice among endpoints. ``below`` returns a random number from 0 to below its argument."""
 
     def __init__(self, remotes: Sequence[GatewayEndpoint], below: Callable[[int], int]) -> None:
         self.all: Final = tuple(remotes)
@@ -56,14 +51,7 @@ class LoadBalancer:
         weighted = [remote for remote in class_ if remote.weight > 0]
         others = [remote for remote in class_ if remote.weight == 0]
         if weighted and not (others and self._below(_UNWEIGHTED_SHARE) == 1):
-            return self._drawn(weighted)
+            sums = list(accumulate(remote.weight for remote in weighted))
+            return weighted[bisect_right(sums, self._below(sums[-1]))]
         self._turn += 1
         return others[(self._turn - 1) % len(others)]
-
-    def _drawn(self, weighted: list[GatewayEndpoint]) -> GatewayEndpoint:
-        chosen = self._below(sum(remote.weight for remote in weighted))
-        for remote in weighted:
-            chosen -= remote.weight
-            if chosen < 0:
-                return remote
-        raise AssertionError("the number is below the sum of the weights")

@@ -4,10 +4,10 @@ Source: etcd ``server/proxy/httpproxy/metrics.go``, ``server/proxy/grpcproxy/met
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Final, final
 
-from kvorum.telemetry.metrics import Histogram, Labels, Metrics, MetricValue, bind_process, histogram
+from kvorum.telemetry.metrics import Histogram, Labels, Metrics, bind_process, histogram
 
 
 @final
@@ -21,27 +21,24 @@ class HttpProxyMetrics:
         )
         self.registry: Final = Metrics()
         bind_process(self.registry)
-        self.registry.bind("etcd_proxy_requests_total", lambda: _copy(self.incoming))
-        self.registry.bind("etcd_proxy_handled_total", lambda: _copy(self._handled))
-        self.registry.bind("etcd_proxy_dropped_total", lambda: _copy(self.dropped))
-        self.registry.bind("etcd_proxy_handling_duration_seconds", lambda: _copy(self._seconds))
+        self.registry.bind("etcd_proxy_requests_total", lambda: dict(self.incoming))
+        self.registry.bind("etcd_proxy_handled_total", lambda: dict(self._handled))
+        self.registry.bind("etcd_proxy_dropped_total", lambda: dict(self.dropped))
+        self.registry.bind("etcd_proxy_handling_duration_seconds", lambda: dict(self._seconds))
 
     def handled(self, method: str, status: int, seconds: float) -> None:
-        """Count a member's response."""
         self._handled[str(status), method] += 1
         self._seconds[method,].observe(seconds)
 
 
 @final
+@dataclass(slots=True)
 class GrpcProxyMetrics:
-    __slots__ = ("events_shared", "serializable_reads", "watchers_shared")
-
-    def __init__(self) -> None:
-        self.serializable_reads = 0
-        self.events_shared = 0
-        """Events sent to further clients after the first one."""
-        self.watchers_shared = 0
-        """Clients' watchers that share another client's watch at the members."""
+    serializable_reads: int = 0
+    events_shared: int = 0
+    """Events sent to further clients after the first one."""
+    watchers_shared: int = 0
+    """Clients' watchers that share another client's watch at the members."""
 
     def bind(self, metrics: Metrics) -> None:
         metrics.bind("etcd_grpc_proxy_cache_hits_total", lambda: 0)
@@ -49,7 +46,3 @@ class GrpcProxyMetrics:
         metrics.bind("etcd_grpc_proxy_cache_misses_total", lambda: self.serializable_reads)
         metrics.bind("etcd_grpc_proxy_events_coalescing_total", lambda: self.events_shared)
         metrics.bind("etcd_grpc_proxy_watchers_coalescing_total", lambda: self.watchers_shared)
-
-
-def _copy(counts: Mapping[Labels, MetricValue]) -> dict[Labels, MetricValue]:
-    return dict(counts)

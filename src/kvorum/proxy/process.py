@@ -18,12 +18,7 @@ _SIGNALS: Final = {signal.SIGTERM: "terminated", signal.SIGINT: "interrupt"}
 
 
 def serve(serving: Callable[[], Coroutine[Any, Any, int]], log: Logger) -> NoReturn:
-    """Run ``serving`` until it returns an exit code or a signal cancels it, and end the process.
-
-    Args:
-        serving: The proxy. It cleans up when it is cancelled.
-        log: Logs the signal.
-    """
+    """Run a proxy until it returns an exit code or a signal cancels it, and end the process."""
     kept_files.keep(log.warn)
     factory: Callable[[], asyncio.AbstractEventLoop] | None = None
     try:

@@ -26,14 +26,7 @@ _DEFAULT_RETRY_SECONDS: Final = 300.0
 
 @final
 class Gateway:
-    """The listener and its connections.
-
-    Args:
-        listening: A listening, non-blocking socket. `run` closes it.
-        remotes: The endpoints.
-        retry_seconds: Pause between probes of failed endpoints.
-        log: Logs endpoints that fail or recover.
-    """
+    """The listener and its connections. ``listening`` is a non-blocking socket, which ``run`` closes."""
 
     def __init__(
         self, listening: socket.socket, remotes: Sequence[GatewayEndpoint], retry_seconds: float, log: Logger
@@ -41,6 +34,7 @@ class Gateway:
         self._listening: Final = listening
         self._remotes: Final = LoadBalancer(remotes, secrets.randbelow)
         self._retry_seconds: Final = retry_seconds or _DEFAULT_RETRY_SECONDS
+        self._interval: Final = f"{self._retry_seconds:g}s"
         self._log: Final = log
         self._connections: Final[set[asyncio.Task[None]]] = set()
         self._silent: Final[dict[Pair, float]] = {}
@@ -63,7 +57,7 @@ class Gateway:
                     raise
                 task = loop.create_task(self._forward(accepted))
                 self._connections.add(task)
-                task.add_done_callback(lambda done: self._ended(done))
+                task.add_done_callback(self._ended)
         finally:
             watching.cancel()
             self._listening.close()
@@ -140,7 +134,7 @@ class Gateway:
             except OSError as error:
                 remote.active = False
                 self._log.warn(
-                    "deactivated endpoint", address=remote.address, interval=self._interval(), error=error
+                    "deactivated endpoint", address=remote.address, interval=self._interval, error=error
                 )
         return None
 
@@ -156,15 +150,12 @@ class Gateway:
             self._log.warn(
                 "failed to activate endpoint (stay inactive for another interval)",
                 address=remote.address,
-                interval=self._interval(),
+                interval=self._interval,
                 error=error,
             )
         else:
             remote.active = True
             self._log.info("activated", address=remote.address)
-
-    def _interval(self) -> str:
-        return f"{self._retry_seconds:g}s"
 
 
 async def _dial(loop: asyncio.AbstractEventLoop, remote: GatewayEndpoint) -> socket.socket:
@@ -189,7 +180,6 @@ class Pair:
         self.near.other, self.far.other = self.far, self.near
 
     def abort(self) -> None:
-        """Close both sides at once."""
         for side in (self.near, self.far):
             if side.transport is not None and not side.is_lost:
                 side.transport.abort()
@@ -251,6 +241,5 @@ class _Side(asyncio.Protocol):
             self.other.transport.pause_reading()
 
     def resume_writing(self) -> None:
-        """Continue reading from the other side."""
         if self.other.transport is not None and not self.other.transport.is_closing():
             self.other.transport.resume_reading()

@@ -23,11 +23,7 @@ from kvorum.telemetry.logging import Logger
 
 @final
 class MemberTls:
-    """TLS with ``--cacert``, ``--cert`` and ``--key``. Renewed files are used for new connections.
-
-    Raises:
-        TlsError: A file cannot be used.
-    """
+    """TLS with ``--cacert``, ``--cert`` and ``--key``, whose files may be renewed. Raises TlsError."""
 
     def __init__(self, values: Mapping[str, Value], log: Logger) -> None:
         self._info: Final = TlsInfo(
@@ -79,7 +75,6 @@ class MemberTls:
 
 
 def connection_options(values: Mapping[str, Value], tls: MemberTls) -> ConnectionOptions:
-    """Return how to connect to members."""
     interval, timeout = (values[name] for name in ("dial-keepalive-time", "dial-keepalive-timeout"))
     assert isinstance(interval, Duration)
     assert isinstance(timeout, Duration)

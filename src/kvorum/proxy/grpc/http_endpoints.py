@@ -15,15 +15,13 @@ from typing import Final, final
 
 from kvorum.client.transport.channel import MemberPool
 from kvorum.errors import DEADLINE_EXCEEDED, EtcdError
-from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.upstream import HAS_LEADER, NEEDS_USER, WATCH, Upstream
-from kvorum.proxy.metrics import GrpcProxyMetrics
-from kvorum.telemetry.metrics import Metrics, bind_calls, bind_process
+from kvorum.telemetry.metrics import Metrics
 
 _RANGE: Final = "/etcdserverpb.KV/Range"
 _KEY: Final = b"a"
@@ -34,34 +32,21 @@ _PAGE: Final = (("Content-Type", "text/plain; version=0.0.4"),)
 
 @final
 class HttpEndpoints:
-    """The request handlers.
-
-    Args:
-        itself: Connections to the proxy's own address, or None.
-        client: Fetches a member's metrics.
-    """
+    """The request handlers. ``itself`` connects to the proxy's own address, and ``client`` to a member."""
 
     def __init__(
-        self,
-        upstream: Upstream,
-        itself: MemberPool | None,
-        client: HttpClient,
-        proxy_metrics: GrpcProxyMetrics,
-        observer: RpcCounters,
+        self, upstream: Upstream, itself: MemberPool | None, client: HttpClient, metrics: Metrics
     ) -> None:
         self._upstream: Final = upstream
         self._itself: Final = itself
         self._client: Final = client
-        self.metrics: Final = Metrics()
-        bind_process(self.metrics)
-        bind_calls(self.metrics, observer)
-        proxy_metrics.bind(self.metrics)
+        self._metrics: Final = metrics
 
     def install(self, http: HttpServer) -> None:
         http.route("*", "/health", self._health)
         http.route("*", "/proxy/health", self._proxy_health)
         http.route("*", "/metrics", self._member_metrics)
-        http.route("*", "/proxy/metrics", lambda _: HttpResponse(200, self.metrics.render(), _PAGE))
+        http.route("*", "/proxy/metrics", lambda _: HttpResponse(200, self._metrics.render(), _PAGE))
 
     async def _health(self, request: HttpRequest) -> HttpResponse:
         async def read(message: bytes) -> bytes:
@@ -123,7 +108,6 @@ async def _can_watch(itself: MemberPool) -> bool:
 
 
 def _health_response(request: HttpRequest, reason: str) -> HttpResponse:
-    """Return the response to a health check."""
     if request.method != "GET":
         return error_response(405, "Method Not Allowed", (("Allow", "GET"),))
     health = {"health": "false" if reason else "true", "reason": reason}

@@ -70,7 +70,6 @@ class Leader:
         self._calls[call] = None
 
     def release(self, call: StreamCall) -> None:
-        """Forget a client's stream that has ended."""
         self._calls.pop(call, None)
 
     def _lose(self) -> None:

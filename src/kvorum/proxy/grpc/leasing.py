@@ -23,6 +23,7 @@ An answer from memory is never old:
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass, field
 from typing import Final, final
 
 from kvorum.base.key_range import prefix_end
@@ -67,18 +68,16 @@ class _MissedEventsError(Exception):
 
 
 @final
+@dataclass(slots=True)
 class _OwnedKey:
-    __slots__ = ("answers", "changes", "revision", "writes")
-
-    def __init__(self, revision: int) -> None:
-        self.revision: Final = revision
-        """The revision that created the leasing key."""
-        self.answers: Final[dict[bool, bytes]] = {}
-        """The responses with the value and without it, by ``keys_only``."""
-        self.writes = 0
-        """Writes through this proxy that are running."""
-        self.changes = 0
-        """How many writes have begun or ended."""
+    revision: int
+    """The revision that created the leasing key."""
+    answers: dict[bool, bytes] = field(default_factory=dict)
+    """The responses with the value and without it, by ``keys_only``."""
+    writes: int = 0
+    """Writes through this proxy that are running."""
+    changes: int = 0
+    """How many writes have begun or ended."""
 
 
 @final
@@ -147,19 +146,14 @@ class LeasedKeys:
 
     async def put(self, message: bytes, _: SendRequest, metadata: Metadata) -> bytes:
         request = rpc_pb2.PutRequest.FromString(message)
-        operation = rpc_pb2.RequestOp(request_put=request)
-        done = await self._write(operation, [(request.key, b"")], metadata)
-        answer = done.responses[0].response_put
-        answer.header.CopyFrom(done.header)
-        return answer.SerializeToString()
+        done = await self._write(rpc_pb2.RequestOp(request_put=request), [(request.key, b"")], metadata)
+        return _first_response(done, "response_put")
 
     async def delete_range(self, message: bytes, _: SendRequest, metadata: Metadata) -> bytes:
         request = rpc_pb2.DeleteRangeRequest.FromString(message)
         operation = rpc_pb2.RequestOp(request_delete_range=request)
         done = await self._write(operation, [(request.key, request.range_end)], metadata)
-        answer = done.responses[0].response_delete_range
-        answer.header.CopyFrom(done.header)
-        return answer.SerializeToString()
+        return _first_response(done, "response_delete_range")
 
     async def txn(self, message: bytes, send: SendRequest, metadata: Metadata) -> bytes:
         request = parsed_txn(message)
@@ -167,9 +161,7 @@ class LeasedKeys:
         if not written:
             return await send(message)
         done = await self._write(rpc_pb2.RequestOp(request_txn=request), written, metadata)
-        answer = done.responses[0].response_txn
-        answer.header.CopyFrom(done.header)
-        return answer.SerializeToString()
+        return _first_response(done, "response_txn")
 
     # --- the session --------------------------------------------------------------------------------------
 
@@ -182,8 +174,7 @@ class LeasedKeys:
                 self._session = session
                 async with asyncio.TaskGroup() as tasks:
                     helpers = [tasks.create_task(self._follow(session)), tasks.create_task(self._delete())]
-                    async for _ in session.renewals():
-                        pass
+                    await session.keep_alive()
                     for helper in helpers:
                         helper.cancel()
             except* (EtcdError, _MissedEventsError) as errors:
@@ -279,7 +270,7 @@ class LeasedKeys:
         txn = rpc_pb2.TxnRequest(compare=[_on_no_lease(request.key)], success=[read], failure=[read])
         answer = await self._upstream.unary(_TXN, txn.SerializeToString(), metadata, repeatable=True)
         done = rpc_pb2.TxnResponse.FromString(answer)
-        return _range_response(done), done.succeeded
+        return _first_response(done, "response_range"), done.succeeded
 
     async def _acquire(self, request: rpc_pb2.RangeRequest, session: ProxyLease, send: SendRequest) -> bytes:
         """Read a key, and try to become its owner."""
@@ -305,7 +296,7 @@ class LeasedKeys:
             done = await self._call(txn, ())
         except EtcdError:  # for example, the members' quota is exceeded
             return await send(message)
-        data = _range_response(done)
+        data = _first_response(done, "response_range")
         if not done.succeeded:  # another proxy owns the key, it does not exist, or it is on a lease
             self._pause(key)
         elif (
@@ -353,9 +344,8 @@ class LeasedKeys:
                 ours = 0 if start not in owned or stop else owned[start].revision
                 leasing_key, leasing_end = self._leasing_key(start), self._leasing_end(stop)
                 request.compare.append(_created(leasing_key, leasing_end, rpc_pb2.Compare.LESS, ours + 1))
-                request.failure.add().request_range.CopyFrom(
-                    rpc_pb2.RangeRequest(key=leasing_key, range_end=leasing_end, limit=PROXY_LEASING_BATCH)
-                )
+                read = rpc_pb2.RangeRequest(key=leasing_key, range_end=leasing_end, limit=PROXY_LEASING_BATCH)
+                request.failure.add(request_range=read)
             for one in owned.values():
                 one.answers.clear()
                 one.changes += 1
@@ -388,8 +378,8 @@ class LeasedKeys:
             elif pair.value != _REVOKE and len(request.success) < PROXY_LEASING_BATCH:
                 step = request.success.add().request_txn
                 step.compare.append(_created(pair.key, b"", rpc_pb2.Compare.EQUAL, pair.create_revision))
-                step.success.add().request_put.CopyFrom(
-                    rpc_pb2.PutRequest(key=pair.key, value=_REVOKE, ignore_lease=True)
+                step.success.add(
+                    request_put=rpc_pb2.PutRequest(key=pair.key, value=_REVOKE, ignore_lease=True)
                 )
         deleted = self._loop.create_task(self._deleted.wait())
         try:
@@ -429,11 +419,11 @@ def _keep(owned: _OwnedKey, answer: bytes, *, keys_only: bool) -> None:
         owned.answers[keys_only] = answer
 
 
-def _range_response(done: rpc_pb2.TxnResponse) -> bytes:
-    """Return the response to the read with which a transaction begins."""
-    answer = done.responses[0].response_range
+def _first_response(done: rpc_pb2.TxnResponse, kind: str) -> bytes:
+    """Return the response to the operation with which a transaction begins, as if it had run alone."""
+    answer = getattr(done.responses[0], kind)
     answer.header.CopyFrom(done.header)
-    return answer.SerializeToString()
+    return bytes(answer.SerializeToString())
 
 
 def _on_no_lease(key: bytes) -> rpc_pb2.Compare:

@@ -26,13 +26,7 @@ _CALL_SECONDS: Final = 5.0
 
 @final
 class ClusterProxy:
-    """Lists members and registers this proxy.
-
-    Args:
-        address: ``--advertise-client-url``.
-        prefix: ``--resolver-prefix``.
-        ttl: ``--resolver-ttl``, in seconds.
-    """
+    """Lists members and registers this proxy, by ``--advertise-client-url`` and the ``--resolver`` flags."""
 
     def __init__(
         self, upstream: Upstream, namespace: Namespace, address: str, prefix: str, ttl: int, log: Logger
@@ -63,8 +57,7 @@ class ClusterProxy:
                 self._log.info(
                     "registered session with lease", {"addr": self._address, "lease-ttl": self._ttl}
                 )
-                async for _ in session.renewals():
-                    pass
+                await session.keep_alive()
                 self._log.warn("session expired; possible network partition or server restart")
                 self._log.warn("creating a new session to rejoin")
             except EtcdError as error:

@@ -28,8 +28,6 @@ type MethodWrapper = Callable[[bytes, SendRequest, Metadata], Awaitable[bytes]]
 
 @final
 class Passthrough:
-    """Creates handlers that forward calls."""
-
     def __init__(self, upstream: Upstream) -> None:
         self._upstream: Final = upstream
         self._loop: Final = asyncio.get_running_loop()
@@ -59,8 +57,6 @@ class Passthrough:
         self._waiting_calls.add(-size, client)
 
     def stream(self, method: str) -> Callable[[StreamCall], Coroutine[Any, Any, None]]:
-        """Return the handler of a method with streams."""
-
         async def handler(call: StreamCall) -> None:
             CLIENT.set(call.connection)
             async with self._upstream.failover_stream(method, forwarded_metadata(call.metadata())) as stream:
@@ -94,7 +90,6 @@ class Passthrough:
 
 
 async def _forward_requests(call: StreamCall, stream: FailoverStream) -> None:
-    """Forward a client's requests until it has sent the last one."""
     while (message := await call.read()) is not None:
         stream.write(message)
         del message  # it may be long, and the next request may never come

@@ -29,7 +29,7 @@ from kvorum.net.tls.expiry.monitor import ExpiryMonitor
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.proxy.endpoints import EndpointError, SrvDiscovery, discover
+from kvorum.proxy.endpoints import EndpointError, find_endpoints
 from kvorum.proxy.grpc.connections import MemberTls, connection_options, pool_to_self
 from kvorum.proxy.grpc.http_endpoints import HttpEndpoints
 from kvorum.proxy.grpc.kv import KvProxy
@@ -46,6 +46,7 @@ from kvorum.proxy.security import monitor_expiry, own_certificate
 from kvorum.runtime.system.health_socket import answer_health_checks
 from kvorum.runtime.system.systemd import notify_ready
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.metrics import Metrics, bind_calls, bind_process
 from kvorum.telemetry.redaction import without_credentials
 
 _MEMBER_LIST: Final = "/etcdserverpb.Cluster/MemberList"
@@ -144,8 +145,6 @@ class _CallLog(Interceptor):
 
 @final
 class GrpcProxy:
-    """The v3 proxy: its services, listeners and tasks."""
-
     def __init__(self, values: Mapping[str, Value], log: Logger) -> None:
         self._values: Final = values
         self._log: Final = log
@@ -183,13 +182,15 @@ class GrpcProxy:
         install(grpc, passthrough, kv, self._watch, members, namespace, leases)
         self._client = HttpClient(tls=member_tls.for_http())
         self._itself = pool_to_self(address, tls)
-        endpoints = HttpEndpoints(
-            self._upstream, self._itself, self._client, self._metrics, grpc.call_counters
-        )
+        metrics = Metrics()
+        bind_process(metrics)
+        bind_calls(metrics, grpc.call_counters)
+        self._metrics.bind(metrics)
+        endpoints = HttpEndpoints(self._upstream, self._itself, self._client, metrics)
         endpoints.install(http)
         if values["metrics-addr"]:
             self._serve_metrics(endpoints, tls)
-        self._expiry = monitor_expiry(tls, member_tls.monitored(), endpoints.metrics, log)
+        self._expiry = monitor_expiry(tls, member_tls.monitored(), metrics, log)
         running = [leader.run(), *([members.register()] if prefix else [])]
         if leases is not None:
             running.append(leases.run())
@@ -220,14 +221,7 @@ class GrpcProxy:
     async def _members(self) -> MemberTls:
         """Find the members. Raises EndpointError, TlsError or ValueError."""
         values = self._values
-        names = ("discovery-srv", "discovery-srv-name", "cacert")
-        domain, service, ca = (str(values[name]) for name in names)
-        found = await discover(
-            SrvDiscovery(domain, service, bool(values["insecure-discovery"]), ca), self._log
-        )
-        urls = [one.url for one in found] or [*filter(None, _words(values["endpoints"]))]
-        if not urls:
-            raise EndpointError("no endpoints found")
+        urls = [one.url for one in await find_endpoints(values, str(values["cacert"]), self._log)]
         tls = MemberTls(values, self._log)
         if values["insecure-skip-tls-verify"]:
             self._log.warn("--insecure-skip-tls-verify: the certificates of members are not checked")
@@ -263,12 +257,14 @@ class GrpcProxy:
     def _serving_tls(self) -> ServerTls | None:
         """Return the TLS configuration towards clients. Raises TlsError or OSError."""
         values, log = self._values, self._log
+        suites = values["listen-cipher-suites"]
+        assert isinstance(suites, tuple)
         info = TlsInfo(
             cert_file=str(values["cert-file"]),
             key_file=str(values["key-file"]),
             trusted_ca_file=str(values["trusted-ca-file"]),
             crl_file=str(values["client-crl-file"]),
-            cipher_suites=tuple(filter(None, _words(values["listen-cipher-suites"]))),
+            cipher_suites=tuple(str(name) for name in suites if name),
             min_version=str(values["tls-min-version"]),
             max_version=str(values["tls-max-version"]),
         )
@@ -321,9 +317,3 @@ class GrpcProxy:
         listener = self._listen(http, GrpcServer(), tls, url, RESERVED_FILE_DESCRIPTORS // 2)
         self._log.info("gRPC proxy listening for metrics", address=str(url))
         listener.start()
-
-
-def _words(value: Value) -> tuple[str, ...]:
-    """Return the words of a flag that is a list."""
-    assert isinstance(value, tuple)
-    return tuple(map(str, value))

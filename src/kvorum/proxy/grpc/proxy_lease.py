@@ -1,7 +1,6 @@
 """A lease that the proxy holds for itself: it is granted, then renewed until it is lost."""
 
 import asyncio
-from collections.abc import AsyncIterator
 from typing import Final, final
 
 from kvorum.client.transport.ends import may_resume
@@ -42,8 +41,8 @@ class ProxyLease:
         self.lease, self.revision = granted.ID, granted.header.revision
         self.good_until = asked + granted.TTL * _CLOCK_MARGIN
 
-    async def renewals(self) -> AsyncIterator[None]:
-        """Renew the lease until it is lost, and yield after each renewal. Raises EtcdError."""
+    async def keep_alive(self) -> None:
+        """Renew the lease until it is lost. Raises EtcdError."""
         message = rpc_pb2.LeaseKeepAliveRequest(ID=self.lease).SerializeToString()
         while self.is_good:
             await asyncio.sleep(self._ttl / 3)
@@ -59,7 +58,6 @@ class ProxyLease:
             if left <= 0:
                 return
             self.good_until = asked + left * _CLOCK_MARGIN
-            yield
 
     async def revoke(self) -> None:
         """Give the lease back, which deletes its keys. Raises EtcdError."""

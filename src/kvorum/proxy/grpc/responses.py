@@ -15,7 +15,6 @@ _FRAGMENT_BYTES: Final = limits.MAX_REQUEST_BYTES + limits.GRPC_OVERHEAD_BYTES
 
 
 def with_id(body: bytes, watch_id: int) -> bytes:
-    """Append a watcher's ID to an encoded response."""
     return body + _ID_TAG + varint(watch_id) if watch_id else body
 
 
@@ -49,12 +48,10 @@ class SharedResponse:
         events = [one for one in self._events if one.kv.mod_revision >= start and watcher.wants(one)]
         if not events:
             return []
-        response = rpc_pb2.WatchResponse(header=self._header)
-        for event in events:
-            added = response.events.add()
-            added.CopyFrom(event)
-            if not watcher.prev_kv:
-                added.ClearField("prev_kv")
+        response = rpc_pb2.WatchResponse(header=self._header, events=events)
+        if not watcher.prev_kv:
+            for event in response.events:
+                event.ClearField("prev_kv")
         if not watcher.fragment or response.ByteSize() <= _FRAGMENT_BYTES:
             return [response.SerializeToString()]
         return self._fragments(response)

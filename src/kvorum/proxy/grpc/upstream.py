@@ -55,16 +55,9 @@ _ENCODED: Final = 1024
 
 @final
 class Upstream:
-    """The members.
+    """The members, by their client URLs. Raises ValueError for a malformed one.
 
-    Args:
-        urls: The client URL of each member, at least one.
-        options: How to connect.
-        max_send_bytes: Longest request (``--max-send-bytes``).
-        max_receive_bytes: Longest response, or 0 for no limit (``--max-recv-bytes``).
-
-    Raises:
-        ValueError: A URL is malformed.
+    The limits are those of ``--max-send-bytes`` and ``--max-recv-bytes``, where 0 means none.
     """
 
     def __init__(
@@ -93,11 +86,7 @@ class Upstream:
         return self._urls[self._pool.last_address]
 
     def replace(self, urls: Collection[str]) -> None:
-        """Use the members at these URLs for new calls. Calls to other members continue.
-
-        Raises:
-            ValueError: A URL is malformed.
-        """
+        """Use these members for new calls, and let others continue. Raises ValueError for a bad URL."""
         addresses = {parse_address(url): url for url in sorted(urls)}
         if addresses and addresses.keys() != self._urls.keys():
             self._urls = addresses
@@ -112,14 +101,7 @@ class Upstream:
         *,
         repeatable: bool,
     ) -> bytes:
-        """Call a method and return the response.
-
-        Args:
-            method: "/service/method".
-            message: The serialized request.
-            metadata: Sent with the request.
-            seconds: Longest wait for the response; None for no limit.
-            repeatable: Whether the call is read-only.
+        """Call "/service/method" for at most ``seconds``. A call that changes nothing is ``repeatable``.
 
         Raises:
             EtcdError: The member's error, or the reason why no member could be reached.
@@ -223,7 +205,6 @@ class Upstream:
 
 
 def forwarded_metadata(metadata: Mapping[str, list[str]]) -> Metadata:
-    """Return the part of a client's metadata that is forwarded to members."""
     return tuple((name, value) for name in FORWARDED_METADATA for value in metadata.get(name, ()))
 
 

@@ -22,6 +22,7 @@ watcher needs a revision before its broadcast's. Source of behaviour: etcd
 """
 
 from collections.abc import Hashable, Iterator
+from dataclasses import dataclass
 from typing import Final, final
 
 from kvorum.base.limits import WATCHER_BYTES
@@ -32,49 +33,29 @@ type StreamKey = tuple[str, bool, object]
 
 
 @final
+@dataclass(slots=True, eq=False, repr=False)
 class ClientWatcher:
-    """One watcher of a client's stream.
+    """One watcher of a client's stream."""
 
-    ``stream`` is the client's stream (any object). ``next_revision`` is the first revision not yet delivered.
-    """
-
-    __slots__ = (
-        "begins_later",
-        "broadcast",
-        "connection_bytes",
-        "end",
-        "fragment",
-        "id",
-        "is_slow",
-        "key",
-        "next_revision",
-        "no_delete",
-        "no_put",
-        "prev_kv",
-        "progress",
-        "stream",
-        "token",
-    )  # fmt: skip
-
-    def __init__(self, stream: object, watch_id: int, key: bytes, end: bytes, next_revision: int) -> None:
-        self.stream: Final = stream
-        self.id: Final = watch_id
-        self.key: Final = key
-        self.end: Final = end
-        self.next_revision = next_revision
-        self.token = ""
-        self.begins_later = 0
-        """The start revision, if it was in the future when the watcher was created; otherwise 0."""
-        self.connection_bytes = 0
-        """The size of this watcher and of those that its connection had before."""
-        self.is_slow = False
-        """Whether it has fallen behind. It may change only while the watcher has no broadcast."""
-        self.progress = False
-        self.prev_kv = False
-        self.no_put = False
-        self.no_delete = False
-        self.fragment = False
-        self.broadcast: WatchBroadcast | None = None
+    stream: object
+    id: int
+    key: bytes
+    end: bytes
+    next_revision: int
+    """The first revision not yet delivered."""
+    token: str = ""
+    begins_later: int = 0
+    """The start revision, if it was in the future when the watcher was created; otherwise 0."""
+    connection_bytes: int = 0
+    """The size of this watcher and of those that its connection had before."""
+    is_slow: bool = False
+    """Whether it has fallen behind. It may change only while the watcher has no broadcast."""
+    progress: bool = False
+    prev_kv: bool = False
+    no_put: bool = False
+    no_delete: bool = False
+    fragment: bool = False
+    broadcast: WatchBroadcast | None = None
 
     @property
     def group(self) -> Hashable:
@@ -97,7 +78,6 @@ class ClientWatcher:
         return max(self.next_revision, self.broadcast.next_revision if self.broadcast else 0) - 1
 
     def wants(self, event: kv_pb2.Event) -> bool:
-        """Return whether the watcher's filters accept an event."""
         return not (self.no_delete if event.type == kv_pb2.Event.DELETE else self.no_put)
 
 

@@ -62,8 +62,6 @@ _LONGEST_INTERVAL_BYTES: Final = 256 * 1024
 """Every member reads such a request. A longer one could end the stream that many watchers share."""
 _OLD_TOKEN: Final = (ERR_INVALID_AUTH_TOKEN.message, ERR_AUTH_OLD_REVISION.message)
 _FEW_WATCHES_BYTES: Final = 16 * 1024
-_NO_PUT: Final = rpc_pb2.WatchCreateRequest.NOPUT
-_NO_DELETE: Final = rpc_pb2.WatchCreateRequest.NODELETE
 
 
 @final
@@ -71,11 +69,7 @@ class WatchProxy:
     """All watchers of all clients."""
 
     def __init__(
-        self,
-        upstream: Upstream,
-        leader: Leader,
-        namespace: Namespace,
-        metrics: GrpcProxyMetrics,
+        self, upstream: Upstream, leader: Leader, namespace: Namespace, metrics: GrpcProxyMetrics
     ) -> None:
         self._upstream: Final = upstream
         self._leader: Final = leader
@@ -139,7 +133,6 @@ class WatchProxy:
                 return header
 
     def add(self, watcher: ClientWatcher, *, from_now: bool = False) -> None:
-        """Start sending events to a watcher."""
         broadcast = self._broadcasts.add(watcher, from_now=from_now)
         if broadcast is not None:
             self._open(broadcast)
@@ -163,7 +156,6 @@ class WatchProxy:
         return max(watcher.sent_revision, confirmed)
 
     def remove(self, watcher: ClientWatcher) -> None:
-        """Stop sending events to a watcher."""
         broadcast = self._broadcasts.remove(watcher)
         if broadcast is not None:
             self._close(broadcast)
@@ -179,7 +171,6 @@ class WatchProxy:
     # --- responses of members -----------------------------------------------------------------------------
 
     def handle_response(self, broadcast: WatchBroadcast, response: rpc_pb2.WatchResponse) -> None:
-        """Handle events, progress, or the end of a watch."""
         if response.canceled:
             self._canceled(broadcast, response)
         elif response.events:
@@ -388,8 +379,6 @@ class _ClientStream:
 
     async def _create(self, create: rpc_pb2.WatchCreateRequest) -> None:
         key, end = self._service.namespace.interval(create.key, create.range_end)
-        if self._service.namespace and not create.key and create.range_end == _FROM_KEY:
-            end = self._service.namespace.end
         response = rpc_pb2.WatchResponse(watch_id=INVALID_ID, created=True, canceled=True)
         try:
             response.header.CopyFrom(await self._service.read_header(key, end, self._metadata))
@@ -439,8 +428,8 @@ class _ClientStream:
         watcher.token = self._token
         watcher.progress = create.progress_notify
         watcher.prev_kv = create.prev_kv
-        watcher.no_put = _NO_PUT in create.filters
-        watcher.no_delete = _NO_DELETE in create.filters
+        watcher.no_put = create.NOPUT in create.filters
+        watcher.no_delete = create.NODELETE in create.filters
         watcher.fragment = create.fragment
         self._watchers[watch_id] = watcher
         memory = self._service.memory
