@@ -121,11 +121,8 @@ def before_write() -> Iterator[None]:
 
 def encode(answer: Answer) -> bytes:
     """Return an answer as one line of JSON."""
-    return json.dumps(answer, separators=(",", ":"), default=_latin1).encode() + b"\n"
-
-
-def _latin1(data: bytes) -> str:
-    return data.decode("latin-1")
+    text = json.dumps(answer, separators=(",", ":"), default=lambda data: data.decode("latin-1"))
+    return text.encode() + b"\n"
 
 
 def decode(body: bytes) -> object:

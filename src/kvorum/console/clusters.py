@@ -39,9 +39,7 @@ class ShownCluster:
     """The endpoints and TLS settings of a cluster, and the sessions of its users.
 
     Args:
-        name: The name that the pages show.
         arguments: Endpoints with schemes, certificates and timeout.
-        read_only: Whether the console refuses all changes.
         v2_guest: Whether a call without a user of the v2 API has the role guest. False needs Kvorum.
         port: Set if a member serves this console.
 
@@ -97,9 +95,6 @@ class ShownCluster:
         if self._port.asks_for_certificates:
             flags |= {"cert": "client.crt", "key": "client.key"}
         return Shell(flags | {"user": user}, public={endpoints: public})
-
-    async def close(self) -> None:
-        await self.logins.close()
 
 
 @final

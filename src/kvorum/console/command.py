@@ -167,8 +167,18 @@ class _NewConnection(asyncio.Protocol):
 
 
 async def _serve(server: ConsoleServer, host: str, port: int) -> None:
-    async with listening(server, host, port) as address:
-        _print_address(*address, server.access_key)
+    async with listening(server, host, port) as (host, port):
+        address = ip_address(host)
+        if not address.is_loopback:
+            sys.stderr.write(
+                "kvorum console: warning: other machines can connect, and nothing is encrypted\n"
+            )
+        shown = "localhost" if address.is_unspecified else host
+        sys.stderr.write(
+            "Open this address in a browser. It is valid until you stop the console with Ctrl-C.\n"
+        )
+        sys.stdout.write(f"{page_address(shown, port, server.access_key)}\n")
+        sys.stdout.flush()
         await asyncio.Event().wait()
 
 
@@ -192,13 +202,3 @@ async def listening(server: ConsoleServer, host: str, port: int) -> AsyncIterato
 def page_address(host: str, port: int, access_key: str | None) -> str:
     """Return the URL that opens the console. The route of a page, such as ``/raft``, may be appended."""
     return f"http://{join_host_port(host, port)}{ROOT}#access={access_key}"
-
-
-def _print_address(host: str, port: int, access_key: str | None) -> None:
-    address = ip_address(host)
-    if not address.is_loopback:
-        sys.stderr.write("kvorum console: warning: other machines can connect, and nothing is encrypted\n")
-    shown = "localhost" if address.is_unspecified else host
-    sys.stderr.write("Open this address in a browser. It is valid until you stop the console with Ctrl-C.\n")
-    sys.stdout.write(f"{page_address(shown, port, access_key)}\n")
-    sys.stdout.flush()

@@ -36,22 +36,16 @@ class UserClient(NamedTuple):
 class Logins:
     """The clients of the console. A page names its login by a random ID.
 
-    Args:
-        cluster: endpoints, certificates and timeout. A user or token in them is not used.
-
-    Raises:
-        ValueError: An endpoint is malformed.
-        OSError: A certificate cannot be read.
+    A user or token in ``cluster`` is not used. The constructor raises the errors of ``ShownCluster``.
     """
 
     def __init__(self, cluster: Arguments) -> None:
         # As in etcdctl, certificates may go with plain endpoints, which the constructor of a client refuses.
-        addresses = parse_endpoints(cluster["endpoints"])
+        addresses, tls = parse_endpoints(cluster["endpoints"]), cluster.get("tls")
         self._settings: Final = ClientSettings(
-            addresses, options_for(cluster.get("tls"), addresses), max_message_bytes=limits.RESPONSE_BYTES
+            addresses, options_for(tls, addresses), max_message_bytes=limits.RESPONSE_BYTES
         )
         self._timeout: Final = cluster.get("timeout", CALL_SECONDS)
-        tls = cluster.get("tls")
         self._anonymous: Final = UserClient("", self._new_client(), str(tls.cert) if tls else "")
         self._users: Final[dict[str, UserClient]] = {}
         """By the ID of the login, oldest first."""

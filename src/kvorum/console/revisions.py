@@ -4,7 +4,6 @@ from kvorum.client import AsyncClient, CompactedError
 
 
 async def current_revision(client: AsyncClient, key: bytes) -> int:
-    """Return the revision of the store."""
     return (await client.range(key or b"\0", keys_only=True)).revision
 
 

@@ -90,10 +90,9 @@ class ConsoleServer:
             self._add_call(name, partial(self._send_file, file_handler))
 
     async def close(self) -> None:
-        """Close the connections to browsers and members."""
         await self.http.stop(0)
         for cluster in self._clusters.values():
-            await cluster.close()
+            await cluster.logins.close()
 
     def _add_files(self) -> None:
         pages = dict(_static_files())
@@ -153,13 +152,8 @@ class ConsoleServer:
         cluster = self._cluster(request)
         user = cluster.logins.find(request.header(LOGIN_HEADER))
         body, request.body = request.body, b""  # a stream would keep it for hours
-        return PageCall(
-            decode(body),
-            cluster,
-            user,
-            has_access_key=self.access_key is not None,
-            origin=_origin_of(request),
-        )
+        has_key = self.access_key is not None
+        return PageCall(decode(body), cluster, user, has_access_key=has_key, origin=_origin_of(request))
 
     async def _issue_ticket(self, request: HttpRequest) -> Answer:
         return {"ticket": self._tickets.issue()}
@@ -203,7 +197,7 @@ class ConsoleServer:
         if isinstance(result, AsyncGenerator):
             lines = streams.lines(result, writes=writes)
             return HttpResponse(200, lines, (("Content-Type", "application/x-ndjson"),))
-        return await result
+        return await result or {}
 
     async def _send_file(self, handler: table.FileHandler, request: HttpRequest) -> HttpResponse:
         pieces = handler(self._call(request))

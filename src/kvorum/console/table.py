@@ -1,6 +1,6 @@
 """All calls that the pages can make about a cluster, by name.
 
-A coroutine returns one answer. A generator of answers is a stream, and a generator of bytes is a file.
+A coroutine returns one answer, if any. A generator of answers is a stream, and one of bytes is a file.
 All may raise ConsoleError and EtcdError. They are cancelled when the page no longer waits.
 """
 
@@ -36,10 +36,9 @@ from kvorum.console.pages.keys import (
     revision_times,
     selection,
     tree,
-    values,
 )
 
-type CallHandler = Callable[[PageCall], Awaitable[Answer] | AsyncGenerator[Answer]]
+type CallHandler = Callable[[PageCall], Awaitable[Answer | None] | AsyncGenerator[Answer]]
 type FileHandler = Callable[[PageCall], AsyncGenerator[bytes]]
 
 READS: Final[dict[str, CallHandler]] = {
@@ -56,7 +55,7 @@ READS: Final[dict[str, CallHandler]] = {
     "audit": history.search_audit,
     "revision_at": revision_times.revision_at,
     "revision_times": revision_times.times_of,
-    "check_yaml": values.check_yaml,
+    "check_yaml": tree.check_yaml,
     "export_revision": selection.export_revision,
     "request_limits": bulk_write.request_limits,
     "plan_delete": bulk_plan.plan_delete,

@@ -55,7 +55,9 @@ class _Source:
         try:
             self._is_recorded = await self._read_samples(found.endpoint)
             if not self._is_recorded:
-                await self._read_metrics(found.endpoint)
+                response = await metric_lines.fetch(found.endpoint, self._call.cluster.tls)
+                now = time.monotonic()
+                self._add(now, readings.from_metrics(response.body.decode("latin-1"), now))
         except EtcdError as error:
             self._problem = error.message
         except NoResponseError as error:
@@ -84,11 +86,6 @@ class _Source:
             self._add(began + sample.uptime_ms / 1000, readings.from_sample(sample, found.run))
             self._request.run, self._request.after_ms = found.run, sample.uptime_ms
         return True
-
-    async def _read_metrics(self, endpoint: str) -> None:
-        response = await metric_lines.fetch(endpoint, self._call.cluster.tls)
-        now = time.monotonic()
-        self._add(now, readings.from_metrics(response.body.decode("latin-1"), now))
 
     def _add(self, taken: float, reading: readings.Reading) -> None:
         self._points.append((taken, readings.point(self._last, reading)))

@@ -12,7 +12,7 @@ import asyncio
 import time
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from itertools import chain
 from typing import Final, NamedTuple, final
@@ -72,7 +72,11 @@ async def _read_period(client: AsyncClient, branch: bytes, first: int, last: int
     found: list[_Deletion] = []
     async with history(client, prefix(branch), first, last) as answers:
         async for events in answers:
-            found = _first_page(chain(_newest_first(events, last), found))
+            older, found = found, []
+            for deletion in chain(_newest_first(events, last), older):
+                found.append(deletion)
+                if _fills_a_page(found):
+                    break
     return found
 
 
@@ -139,15 +143,6 @@ def _newest_first(events: Sequence[kv_pb2.Event], last: int) -> Iterator[_Deleti
 
 def _revision_of(event: kv_pb2.Event) -> int:
     return event.kv.mod_revision
-
-
-def _first_page(deletions: Iterable[_Deletion]) -> list[_Deletion]:
-    page: list[_Deletion] = []
-    for deletion in deletions:
-        page.append(deletion)
-        if _fills_a_page(page):
-            break
-    return page
 
 
 def _fills_a_page(deletions: Sequence[_Deletion]) -> bool:

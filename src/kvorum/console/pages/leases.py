@@ -60,7 +60,7 @@ async def preview(call: PageCall) -> Answer:
     return _summary(found, limits.ROWS) | {"digest": _digest(found)}
 
 
-async def revoke(call: PageCall) -> Answer:
+async def revoke(call: PageCall) -> None:
     """Revoke the lease ``id`` if its keys still have ``digest``. The API cannot do both in one step."""
     lease_id = call.hex_id("id", signed=True)
     with before_write():
@@ -68,7 +68,6 @@ async def revoke(call: PageCall) -> Answer:
     if _digest(found) != call.text("digest"):
         raise ConsoleError("outdated", "the lease has other keys now, or no longer exists")
     await call.client.with_timeout(limits.REVOKE_SECONDS).leases.revoke(lease_id)
-    return {}
 
 
 async def read_times(client: AsyncClient, ids: Sequence[int]) -> Answer:
@@ -94,7 +93,6 @@ async def read_keys(client: AsyncClient, lease_id: int) -> KeysOfLease:
 
 
 def shortened(data: bytes) -> Answer:
-    """Return the beginning of a key or value, and its whole size."""
     return {"head": data[: limits.LISTED_BYTES], "size": len(data)}
 
 

@@ -26,22 +26,20 @@ async def add_learner(call: PageCall) -> Answer:
     return {"id": f"{(await call.client.members.add(urls, learner=True)).id:x}"}
 
 
-async def promote(call: PageCall) -> Answer:
+async def promote(call: PageCall) -> None:
     """Give the learner ``id`` a vote, if the cluster still has these ``voters``."""
     request = pb.MemberPromoteRequest(ID=call.hex_id("id"))
     endpoint = await _prepare_change(call, request.ID)
     await call.client.call("Cluster/MemberPromote", request, pb.MemberPromoteResponse, endpoint=endpoint)
-    return {}
 
 
-async def remove(call: PageCall) -> Answer:
+async def remove(call: PageCall) -> None:
     """Remove the member ``id``, if the cluster still has these ``voters``."""
     request = pb.MemberRemoveRequest(ID=call.hex_id("id"))
     if call.text("voters") == f"{request.ID:x}":  # etcd may panic
         raise ConsoleError("invalid", "a cluster needs at least one voter")
     endpoint = await _prepare_change(call, request.ID)
     await call.client.call("Cluster/MemberRemove", request, pb.MemberRemoveResponse, endpoint=endpoint)
-    return {}
 
 
 async def _prepare_change(call: PageCall, member_id: int) -> str | None:
@@ -61,7 +59,7 @@ async def _prepare_change(call: PageCall, member_id: int) -> str | None:
     return max(others, key=lambda one: one.member.id == leader_id).endpoint if others else None
 
 
-async def move_leader(call: PageCall) -> Answer:
+async def move_leader(call: PageCall) -> None:
     """Make the member ``id`` the leader. Only the present leader accepts this call."""
     request = pb.MoveLeaderRequest(targetID=call.hex_id("id"))
     with before_write():
@@ -70,32 +68,28 @@ async def move_leader(call: PageCall) -> Answer:
         raise ConsoleError("unavailable", "no voter reports a leader")
     endpoint = _endpoint_of(located, leader_id)
     await call.client.call("Maintenance/MoveLeader", request, pb.MoveLeaderResponse, endpoint=endpoint)
-    return {}
 
 
-async def compact(call: PageCall) -> Answer:
+async def compact(call: PageCall) -> None:
     """Remove the history before ``revision``. Wait until its space is free, without a timeout."""
     try:
         await call.client.compact(call.number("revision", 1, MAX_INT64), physical=True)
     except CompactedError:
         raise ConsoleError("refused", "the history before this revision is removed already") from None
-    return {}
 
 
-async def defragment(call: PageCall) -> Answer:
+async def defragment(call: PageCall) -> None:
     """Defragment the member ``id``, without a timeout."""
     with before_write():
         endpoint = _endpoint_of(await locate(call), call.hex_id("id"))
     await call.client.maintenance.defragment(endpoint)
-    return {}
 
 
-async def disarm(call: PageCall) -> Answer:
+async def disarm(call: PageCall) -> None:
     """Disarm the alarm of one ``kind`` that the member ``id`` has raised."""
     kind = call.choice("kind", ("NOSPACE", "CORRUPT"))
     request = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=call.hex_id("id"), alarm=kind)
     await call.client.call("Maintenance/Alarm", request, pb.AlarmResponse)
-    return {}
 
 
 async def snapshot(call: PageCall) -> AsyncGenerator[bytes]:

@@ -28,7 +28,6 @@ from kvorum.proto.inspect_pb2 import TraceRaftRequest, TraceRaftResponse
 
 
 async def follow(call: PageCall) -> AsyncGenerator[Answer]:
-    """Yield the messages for the page."""
     located = await locate(call)
     order, began = EventOrder(), time.time()
     following = asyncio.create_task(_follow_members(call, located, order))
@@ -44,8 +43,6 @@ async def follow(call: PageCall) -> AsyncGenerator[Answer]:
 
 @final
 class EventOrder:
-    """The events that wait for the page."""
-
     def __init__(self) -> None:
         self._began: Final = time.perf_counter()  # on Windows, ``monotonic`` may have steps of 16 ms
         self._events: list[Answer] = []
@@ -250,7 +247,6 @@ class StatusStates:
         self._term = self._leader = 0
 
     def state_of(self, status: Status) -> Answer:
-        """Return what the next status says."""
         if status.raft_term != self._term or not self._leader:
             self._term, self._leader = status.raft_term, status.leader_id
         leader = status.leader_id if status.leader_id == self._leader else 0

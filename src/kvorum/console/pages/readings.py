@@ -42,7 +42,6 @@ def _timings(durations: DurationCounts) -> Timings:
 
 
 def from_metrics(text: str, seconds: float) -> Reading:
-    """Return the reading for the text of ``/metrics``."""
     metrics = MetricLines(text)
     started, latency = "grpc_server_started_total", "etcd_server_request_duration_seconds"
     if not metrics.total(f"{latency}_count"):

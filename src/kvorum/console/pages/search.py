@@ -10,18 +10,11 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from typing import Final, final
 
-from kvorum.client import (
-    AsyncClient,
-    CompactedError,
-    KeyRange,
-    KeyValue,
-    KeyValues,
-    prefix,
-)
+from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValue, KeyValues, prefix
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.pages.keys.values import whole_object
+from kvorum.console.pages.keys.tree import whole_object
 from kvorum.diagnosis.readable import readable_parts
 from kvorum.diagnosis.scan import scan
 

@@ -55,7 +55,6 @@ class DraftComparison:
     operand: bytes | int
 
     def comparison(self) -> Comparison:
-        """Return it for the client."""
         subject = Subject[bytes | int](prefix(self.key) if self.is_prefix else self.key, self.target)
         comparison: Comparison = _RELATIONS[self.relation](subject, self.operand)
         return comparison
@@ -86,7 +85,6 @@ class DraftStep:
     """Whether a key whose lease is kept may be missing. A member refuses such a put, so it is nested."""
 
     def operation(self) -> Operation:
-        """Return it for the client."""
         if self.action == "put":
             put = Put(self.key, self.value, self.lease, keep_lease=self.keeps_lease)
             return Txn([exists(self.key)], [put], [Put(self.key, self.value)]) if self.may_create else put

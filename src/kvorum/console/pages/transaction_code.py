@@ -105,6 +105,11 @@ def _string(text: str) -> str:
     return json.dumps(text, ensure_ascii=False)
 
 
+def _tls_fields(flags: Mapping[str, str], language: str) -> str:
+    given = [name for name in _TLS_FIELDS if name in flags]
+    return ", ".join(getattr(_TLS_FIELDS[name], language).format(_string(flags[name])) for name in given)
+
+
 def _quoted(data: bytes) -> str:
     """Return a literal of ASCII that all three languages read as these bytes."""
     return f'"{data.decode("latin-1").translate(_ESCAPES)}"'
@@ -153,11 +158,9 @@ def _python(draft: Draft, flags: Mapping[str, str]) -> str:
         items = "".join(f"\n            {line}," for line in lines)
         arguments += f"\n        {name}=[{items}\n        ]," if lines else ""
     connection, imports = _string(flags["endpoints"]), ""
-    if tls := [
-        field.python.format(_string(flags[name])) for name, field in _TLS_FIELDS.items() if name in flags
-    ]:
+    if tls := _tls_fields(flags, "python"):
         names.add("Tls")
-        connection += f", tls=Tls({', '.join(tls)})"
+        connection += f", tls=Tls({tls})"
     if "user" in flags:
         imports = "from getpass import getpass\n\n"
         connection += f", user={_string(flags['user'])}, password=getpass()"
@@ -216,13 +219,8 @@ def _go(draft: Draft, flags: Mapping[str, str]) -> str:
         calls += f".{name}({items}\n\t)" if items else ""
     config = f"Endpoints: []string{{{', '.join(map(_string, flags['endpoints'].split(',')))}}}"
     standard = others = tls = ""
-    if fields := [
-        field.go.format(_string(flags[name])) for name, field in _TLS_FIELDS.items() if name in flags
-    ]:
-        others, tls = (
-            '\n\t"go.etcd.io/etcd/client/pkg/v3/transport"',
-            _GO_TLS.format(fields=", ".join(fields)),
-        )
+    if fields := _tls_fields(flags, "go"):
+        others, tls = '\n\t"go.etcd.io/etcd/client/pkg/v3/transport"', _GO_TLS.format(fields=fields)
         config += ", TLS: tls"
     if "user" in flags:
         standard = '\n\t"os"'

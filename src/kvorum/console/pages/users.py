@@ -225,21 +225,18 @@ async def _check_shown(call: PageCall, change: str) -> None:
             raise ConsoleError("outdated", "the roles or permissions have changed")
 
 
-async def add_user(call: PageCall) -> Answer:
+async def add_user(call: PageCall) -> None:
     """Add ``user`` with ``password``. Without that field, only a certificate can name the user."""
     name, password = _new_name(call, "user"), _password(call) if "password" in call else b""
     await _ask(call.client, "UserAdd", name=name, password=password, options={"no_password": not password})
-    return {}
 
 
-async def delete_user(call: PageCall) -> Answer:
-    """Delete ``user``."""
+async def delete_user(call: PageCall) -> None:
     await _check_shown(call, "delete_user")
     await _ask(call.client, "UserDelete", name=_name(call, "user"))
-    return {}
 
 
-async def change_password(call: PageCall) -> Answer:
+async def change_password(call: PageCall) -> None:
     """Give ``user`` a new ``password``, and make sure that it counts.
 
     For a user that was added without a password, etcd ignores the change and reports success.
@@ -261,7 +258,6 @@ async def change_password(call: PageCall) -> Answer:
         raise ConsoleError(
             "refused", "the user was added without a password and cannot get one; delete it and add it again"
         )
-    return {}
 
 
 async def _reads_passwords(client: AsyncClient, user: bytes) -> bool:
@@ -290,33 +286,25 @@ async def _can_log_in(call: PageCall, user: bytes, password: bytes) -> bool:
     return True
 
 
-async def add_role(call: PageCall) -> Answer:
-    """Add ``role``."""
+async def add_role(call: PageCall) -> None:
     await _ask(call.client, "RoleAdd", name=_new_name(call, "role"))
-    return {}
 
 
-async def delete_role(call: PageCall) -> Answer:
-    """Delete ``role``."""
+async def delete_role(call: PageCall) -> None:
     await _check_shown(call, "delete_role")
     await _ask(call.client, "RoleDelete", role=_name(call, "role"))
-    return {}
 
 
-async def grant_role(call: PageCall) -> Answer:
-    """Give ``role`` to ``user``."""
+async def grant_role(call: PageCall) -> None:
     await _ask(call.client, "UserGrantRole", user=_name(call, "user"), role=_name(call, "role"))
-    return {}
 
 
-async def revoke_role(call: PageCall) -> Answer:
-    """Take ``role`` from ``user``."""
+async def revoke_role(call: PageCall) -> None:
     await _check_shown(call, "revoke_role")
     await _ask(call.client, "UserRevokeRole", name=_name(call, "user"), role=_name(call, "role"))
-    return {}
 
 
-async def set_permission(call: PageCall) -> Answer:
+async def set_permission(call: PageCall) -> None:
     """Set the ``access`` of ``role`` to a range, which has the fields that ``matrix`` returns.
 
     A grant replaces only the first permission with the same start. If there are several, the old permission
@@ -340,7 +328,6 @@ async def set_permission(call: PageCall) -> Answer:
                 raise
             message = f"the old permission is revoked, but the new one is not confirmed: {error.message}"
             raise ConsoleError("uncertain", message) from None
-    return {}
 
 
 def _range(call: PageCall) -> KeyRange:
@@ -399,7 +386,6 @@ async def _users_of(client: AsyncClient, role: bytes) -> list[bytes] | None:
 
 
 async def _permissions_of(client: AsyncClient, role: bytes) -> dict[KeyRange, str]:
-    """Return the access of a role to each of its ranges."""
     try:
         permissions = () if role == _ROOT else (await _ask(client, "RoleGet", role=role)).perm
     except EtcdError as error:

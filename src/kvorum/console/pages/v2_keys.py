@@ -106,7 +106,7 @@ def _described(node: Answer, value_bytes: int) -> Answer:
     }
 
 
-async def put(call: PageCall) -> Answer:
+async def put(call: PageCall) -> None:
     """Replace the key that has the index ``modified``. With 0, create a key or a directory.
 
     With ``expiration``, which is "" for none, replace the TTL of the directory that has it. ``keeps_ttl``
@@ -117,9 +117,8 @@ async def put(call: PageCall) -> Answer:
     fields: Answer = {"prevExist": "false", "dir": "true"}
     if not call.flag("is_directory"):
         _check_text("value", value := call.data("value"))
-        fields = (
-            {"value": value, "prevIndex": modified} if modified else {"value": value, "prevExist": "false"}
-        )
+        fields = {"value": value}
+        fields |= {"prevIndex": modified} if modified else {"prevExist": "false"}
     if "ttl" in call:
         fields["ttl"] = call.number("ttl", 1, limits.V2_TTL_SECONDS)
     if call.flag("keeps_ttl"):
@@ -131,7 +130,6 @@ async def put(call: PageCall) -> Answer:
         if name in call:
             await _check_parent(key.at(call.data(name)), expires=name == "expiring")
     await key.write("PUT", fields)
-    return {}
 
 
 def _remaining_ttl(node: Answer | None) -> Answer:
@@ -167,15 +165,14 @@ def _check_text(name: str, data: bytes) -> None:
         raise ConsoleError("invalid", f"the {name} is not UTF-8, so the v2 API could not return it") from None
 
 
-async def delete(call: PageCall) -> Answer:
+async def delete(call: PageCall) -> None:
     """Delete the key or directory that has the index ``modified``. Only ``recursive`` deletes entries."""
     key = V2Key(call)
-    if not call.flag("is_directory"):
+    if call.flag("is_directory"):
+        await _check_directory(key, call)
+        await key.write("DELETE", {"recursive" if call.flag("recursive") else "dir": "true"})
+    else:
         await key.write("DELETE", {"prevIndex": call.number("modified", 1, MAX_INT64)})
-        return {}
-    await _check_directory(key, call)
-    await key.write("DELETE", {"recursive" if call.flag("recursive") else "dir": "true"})
-    return {}
 
 
 async def _check_directory(key: V2Key, call: PageCall) -> None:

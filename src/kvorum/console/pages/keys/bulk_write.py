@@ -21,7 +21,6 @@ async def request_limits(call: PageCall) -> Answer:
 
 
 def writer_of(call: PageCall, skip: Callable[[Difference], None]) -> ChangeWriter:
-    """Return a writer with the limits of a call."""
     most = call.number("max_ops", 1, limits.BATCH_OPERATIONS), call.number("max_bytes", 1, limits.BATCH_BYTES)
     return ChangeWriter(call.client, *most, skip, call.flag("restores_expired"))
 

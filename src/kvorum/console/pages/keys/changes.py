@@ -68,7 +68,6 @@ async def _batch(watch: AsyncWatch, wait_seconds: float) -> Sequence[Event] | No
 
 
 def kind_of(event: Event) -> str:
-    """Return the word of the pages for an event."""
     if event.deleted:
         return "deleted"
     return "created" if event.kv.version == 1 else "changed"

@@ -14,8 +14,7 @@ from kvorum.client import AsyncClient, CompactedError, EtcdError, Get, KeyValues
 from kvorum.console import limits
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
-from kvorum.console.pages.keys.tree import previewed
-from kvorum.console.pages.keys.values import whole_object
+from kvorum.console.pages.keys.tree import previewed, whole_object
 from kvorum.console.pages.members import locate
 from kvorum.diagnosis import audit
 from kvorum.diagnosis.inspect import NeedsKvorumError, ask

@@ -3,13 +3,16 @@
 Each write compares the key's revision, so it never replaces a value that the page has not shown.
 """
 
-from kvorum.client import AsyncClient, Delete, KeyValue, Operation, Put, mod_revision, prefix
+from importlib.util import find_spec
+
+from kvorum.client import Delete, KeyValue, Operation, Put, mod_revision, prefix
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.logins import readable_ranges
 from kvorum.console.revisions import current_revision, oldest_revision
 from kvorum.diagnosis.listing import Level
+lazy from kvorum.console.pages.keys import yaml_text
 
 
 async def list_branch(call: PageCall) -> Answer:
@@ -43,7 +46,6 @@ async def revision_span(call: PageCall) -> Answer:
 
 
 async def readable(call: PageCall) -> Answer:
-    """Return the ranges that the user may read."""
     return {"ranges": await readable_ranges(call.user)}
 
 
@@ -68,22 +70,33 @@ def previewed(kv: KeyValue) -> Answer:
     return _described(kv) | {"preview": kv.value[: limits.PREVIEW_BYTES]}
 
 
+def whole_object(value: bytes) -> Answer:
+    """Return the field ``object`` for a value that may be a Kubernetes object. The page decodes it."""
+    is_object = value.startswith(b"k8s\0") or b'"apiVersion"' in value[: limits.PREVIEW_BYTES]
+    return {"object": value} if is_object and len(value) <= limits.OBJECT_BYTES else {}
+
+
+async def check_yaml(call: PageCall) -> Answer:
+    """Check ``text``, and ``indent`` it on request. ``yaml_text.check`` describes the answer."""
+    if find_spec("yaml") is None:
+        return {"unchecked": "package"}
+    return yaml_text.check(call.text("text"), indents=call.flag("indent"))
+
+
 async def put(call: PageCall) -> Answer:
     """Set ``key`` to ``value`` if it still has ``mod_revision``, which is 0 for a new key. Keep its lease."""
     key, seen = call.key(), call.revision("mod_revision")
-    return await _write_if_unchanged(
-        call.client, key, seen, Put(key, call.data("value"), keep_lease=seen > 0)
-    )
+    return await _write_if_unchanged(call, key, seen, Put(key, call.data("value"), keep_lease=seen > 0))
 
 
 async def delete(call: PageCall) -> Answer:
     """Delete ``key`` if it still has ``mod_revision``."""
     key = call.key()
-    return await _write_if_unchanged(call.client, key, call.revision("mod_revision"), Delete(key))
+    return await _write_if_unchanged(call, key, call.revision("mod_revision"), Delete(key))
 
 
-async def _write_if_unchanged(client: AsyncClient, key: bytes, seen: int, write: Operation) -> Answer:
-    written = await client.txn(when=[mod_revision(key) == seen], then=[write])
+async def _write_if_unchanged(call: PageCall, key: bytes, seen: int, write: Operation) -> Answer:
+    written = await call.client.txn(when=[mod_revision(key) == seen], then=[write])
     if not written:
         raise ConsoleError("conflict", "the key has changed" if seen else "the key exists")
     return {"revision": written.revision}
