@@ -29,7 +29,6 @@ class DemoMember:
 
     @property
     def is_active(self) -> bool:
-        """Whether the process runs and is not paused."""
         return self.process.running and not self.process.paused
 
     @property
@@ -123,7 +122,6 @@ class DemoCluster:
         return self.cut_off
 
     def heal(self) -> None:
-        """End the partition, if there is one."""
         if self.cut_off and self._partition():
             self._record(f"reconnected {self.cut_off.name}")
             self.cut_off = None
@@ -138,7 +136,6 @@ class DemoCluster:
         return True
 
     def is_available(self, member: DemoMember) -> bool:
-        """Return whether a member is active and can reach the others."""
         return member.is_active and member is not self.cut_off
 
     def pause(self) -> None:

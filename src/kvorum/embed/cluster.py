@@ -243,7 +243,6 @@ class Cluster(Started):
 
 
 def _with_metrics(flags: Mapping[str, str], port: ReservedPort) -> dict[str, str]:
-    """Return the flags with one more URL for metrics."""
     urls = f"{flags.get('listen-metrics-urls', '')},http://127.0.0.1:{port.number}"
     return {**flags, "listen-metrics-urls": urls.lstrip(",")}
 

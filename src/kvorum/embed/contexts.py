@@ -11,6 +11,7 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from typing import Final, Self
 
+from kvorum.client.interruptions.background import linger
 from kvorum.embed.endpoints import Served
 from kvorum.runtime.system.own_thread import in_own_thread
 
@@ -105,12 +106,5 @@ def uninterrupted(function: Callable[[], None]) -> None:
 
 async def despite_cancellation(work: asyncio.Future[None]) -> None:
     """Wait for the end of some work, and raise a cancellation only then. The event loop may end after it."""
-    cancellation = None
-    while not work.done():
-        try:
-            await asyncio.wait([work])
-        except asyncio.CancelledError as error:
-            cancellation = error
-    if cancellation is not None:
-        raise cancellation
+    await linger(work)
     work.result()

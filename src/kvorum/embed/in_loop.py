@@ -70,7 +70,6 @@ class LoopMember(Served):
         self._flags: Final = merge_flags(flags, more_flags)
         check_client_urls({"listen-client-urls": "http://127.0.0.1:0"} | self._flags)  # its default
         self._options: Final = Options(name, self._flags, data_dir, peers, in_memory=in_memory)
-        self._kept_dir: Final = self._options.kept_dir
         self._start_seconds: Final = self._options.start_seconds(start_timeout)
         check_callback(on_failure)
         self._on_failure: Final = on_failure
@@ -161,14 +160,14 @@ class LoopMember(Served):
     async def _start(self) -> None:
         self._check_interpreter()
         self._error, self._run_log = None, log.RunLog(self._log)
-        data_dir = self._kept_dir
+        data_dir = self._options.kept_dir
         if data_dir is None:
             data_dir = temporary_directory(in_memory=self._in_memory)
             # The class exists until the program ends. Then this removes the data of members never closed.
             self._remove_data = weakref.finalize(LoopMember, _remove, data_dir, os.getpid())
         server_log = Logger([self._run_log], level=parse_level(log.flag_for(self._log)))
         own = {"name": self.name, "data-dir": data_dir}
-        if self._kept_dir is None:
+        if self._options.kept_dir is None:
             own["unsafe-no-fsync"] = "true"
         else:
             own |= await self._address_flags()
@@ -190,7 +189,7 @@ class LoopMember(Served):
             self._log.warning("snapshots, scrubs and defragmentation will fail: %s", error)
 
     async def _address_flags(self) -> Mapping[str, str]:
-        ports = self._ports = MemberPorts(self._kept_dir)
+        ports = self._ports = MemberPorts(self._options.kept_dir)
         try:
             if self._options.peers is None:
                 return self._options.address_flags(ports)
@@ -227,20 +226,19 @@ class LoopMember(Served):
             return
         member.log.error("the member has failed, and stops", error=member.failed.result())
         if is_current:
-            self._stopping = asyncio.create_task(member.stop(grace_seconds=0))
-            self._report(member.failed.result())
-
-    def _report(self, error: BaseException) -> None:
-        self._error = error
-        if self._on_failure is not None:
-            asyncio.get_running_loop().call_soon(self._on_failure, error)
+            self._stop_failed(member, member.failed.result())
 
     def _after_rejoining(self, starting: asyncio.Task[None]) -> None:
         if not starting.cancelled() and (error := starting.exception()) is not None:
             assert self._member is not None, "it has run before"
             self._member.log.error("the member has failed, and stops", error=error)
-            self._stopping = self._stopping or asyncio.create_task(self._member.stop(grace_seconds=0))
-            self._report(error)
+            self._stop_failed(self._member, error)
+
+    def _stop_failed(self, member: ServerMember, error: BaseException) -> None:
+        self._stopping = self._stopping or asyncio.create_task(member.stop(grace_seconds=0))
+        self._error = error
+        if self._on_failure is not None:
+            asyncio.get_running_loop().call_soon(self._on_failure, error)
 
     async def failure(self) -> BaseException:
         """Wait until the member fails, for example because of its disk or a removal. Return the reason.

@@ -96,7 +96,6 @@ class PeerList:
 
 
 def _pairs(peers: Peers) -> Iterable[tuple[str, str]]:
-    """Yield each name with its address."""
     given: object = peers
     if isinstance(given, str):
         entries = re.findall(r"[^,\s]+", re.sub(r"\s*=\s*", "=", given))

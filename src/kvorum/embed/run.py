@@ -84,7 +84,6 @@ class Run:
 
     @property
     def running(self) -> bool:
-        """Whether the process runs. It may be paused."""
         return self.process.poll() is None
 
     @property
@@ -155,7 +154,6 @@ class Run:
             self.wait_end()
 
     def step_clock(self, seconds: float) -> None:
-        """Move the wall clock of the process."""
         self.set_failpoint(f"clock={seconds}")
         self.clock_error += seconds
 

@@ -17,8 +17,8 @@ _TARGETS: Final = {
 }
 
 
-class RangeFilters(TypedDict, total=False):
-    """The options of a read that select keys and fields."""
+class UnsortedOptions(TypedDict, total=False):
+    """The options of a read without those for sorting."""
 
     limit: int | None
     revision: int | None
@@ -28,11 +28,6 @@ class RangeFilters(TypedDict, total=False):
     max_mod_revision: int | None
     min_create_revision: int | None
     max_create_revision: int | None
-
-
-class UnsortedOptions(RangeFilters, total=False):
-    """The options of a read without those for sorting."""
-
     serializable: bool
 
 

@@ -97,7 +97,7 @@ class Channel:
         self, method: str, request_serializer: Any = None, response_deserializer: Any = None, **_: object
     ) -> Callable[..., Any]:
         """Return the function for a method with one request and one response."""
-        call, read = Unary(self, method, Empty), partial(_unwrap, response_deserializer)
+        call, read = Unary(self, method, Empty), response_deserializer or bytes
 
         def invoke(
             request: Any,
@@ -106,7 +106,7 @@ class Channel:
             credentials: object = None,
         ) -> Any:
             request, metadata = _wrap(request_serializer, request), self.hide(metadata)
-            return read(call(request, timeout, metadata, credentials))
+            return read(call(request, timeout, metadata, credentials).SerializeToString())
 
         return invoke
 
@@ -114,13 +114,37 @@ class Channel:
         self, method: str, request_serializer: Any = None, response_deserializer: Any = None, **_: object
     ) -> Callable[..., Responses[Any]]:
         """Return the function for a method with streams of requests and of responses."""
-        return Streaming(self, method, request_serializer or bytes, response_deserializer or bytes, True)
+        return self._streaming(method, request_serializer or bytes, response_deserializer or bytes, True)
 
     def unary_stream(
         self, method: str, request_serializer: Any = None, response_deserializer: Any = None, **_: object
     ) -> Callable[..., Responses[Any]]:
         """Return the function for a method with one request and a stream of responses."""
-        return Streaming(self, method, request_serializer or bytes, response_deserializer or bytes, False)
+        return self._streaming(method, request_serializer or bytes, response_deserializer or bytes, False)
+
+    def _streaming(
+        self, path: str, serialize: Any, deserialize: Any, has_many_requests: bool
+    ) -> Callable[..., Responses[Any]]:
+        method = path.removeprefix("/")
+
+        def invoke(
+            request: Any,
+            timeout: float | None = None,
+            metadata: Metadata | None = None,
+            credentials: object = None,
+        ) -> Responses[Any]:
+            """Begin the call, and return its responses. ``timeout`` is for the whole call."""
+            metadata = self.hide(metadata)
+            session, fields = self.identify(metadata, credentials)
+            responses = Responses(self, deserialize, timeout)
+            if has_many_requests:
+                opening = _with_fields(fields, partial(session.stream, method, timeout))
+                responses.send(opening, map(serialize, request))
+            else:
+                responses.ask(partial(_first_response, session, fields, method, serialize(request), timeout))
+            return responses
+
+        return invoke
 
     # -- for this package ----------------------------------------------------------------------------------
 
@@ -215,10 +239,6 @@ def _wrap(serialize: Callable[[Any], bytes] | None, request: Any) -> Message:
     return Empty.FromString(serialize(request) if serialize else request)
 
 
-def _unwrap(deserialize: Callable[[bytes], Any] | None, response: Message) -> Any:
-    return (deserialize or bytes)(response.SerializeToString())
-
-
 async def _with_fields[T](fields: bytes, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
     MORE_FIELDS.set(fields)
     return await call()
@@ -304,46 +324,6 @@ class Unary[R: Message]:
         return channel.run(
             session.call(self._method, request, self._response, timeout, repeatable=repeatable), timeout
         )
-
-
-@final
-class Streaming[T]:
-    """A method with a stream of responses, and one request or a stream of them."""
-
-    def __init__(
-        self,
-        channel: Channel,
-        path: str,
-        serialize: Callable[[Any], bytes],
-        deserialize: Callable[[bytes], T],
-        has_many_requests: bool,
-    ) -> None:
-        self._channel: Final = channel
-        self._method: Final = path.removeprefix("/")
-        self._serialize: Final = serialize
-        self._deserialize: Final = deserialize
-        self._has_many_requests: Final = has_many_requests
-
-    def __call__(
-        self,
-        request: Any,
-        timeout: float | None = None,
-        metadata: Metadata | None = None,
-        credentials: object = None,
-    ) -> Responses[T]:
-        """Begin the call, and return its responses. ``timeout`` is for the whole call."""
-        channel = self._channel
-        metadata = channel.hide(metadata)
-        session, fields = channel.identify(metadata, credentials)
-        responses = Responses(channel, self._deserialize, timeout)
-        if self._has_many_requests:
-            opening = _with_fields(fields, partial(session.stream, self._method, timeout))
-            responses.send(opening, map(self._serialize, request))
-        else:
-            responses.ask(
-                partial(_first_response, session, fields, self._method, self._serialize(request), timeout)
-            )
-        return responses
 
 
 @final

@@ -53,7 +53,6 @@ class Relay:
         return self not in _open_relays
 
     def set_fault(self, fault: Fault) -> None:
-        """Set the fault of the present connections and of later ones."""
         with self.changing():
             self.fault = fault
             for connection in self.connections:
