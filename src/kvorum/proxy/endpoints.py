@@ -36,7 +36,7 @@ async def find_endpoints(values: Mapping[str, Value], ca_file: str, log: Logger)
     """Return the endpoints in the SRV records of ``--discovery-srv``, or else those of ``--endpoints``.
 
     Raises:
-        EndpointError: There are none, the DNS lookup failed, or the CA file cannot be used.
+        EndpointError: No endpoint was found, the DNS lookup failed, or the CA file cannot be used.
     """
     found = await _discover(values, ca_file, log) if values["discovery-srv"] else []
     given = values["endpoints"]
