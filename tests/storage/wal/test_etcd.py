@@ -183,7 +183,7 @@ def test_etcd_repairs_and_continues_kvorums_log(
         member.wait_log("file already locked")
         assert member.wait_exit() != 0
 
-        torn = wal.prepare(None, [Entry(wal.state.term, wal.last_index + 1, 0, b"never acknowledged" * 9)])
+        torn = wal.prepare(None, [Entry(wal.state.term, wal._last_index + 1, 0, b"never acknowledged" * 9)])
         tail = Path(wal.segment_paths()[-1])
         wal.close()
         with tail.open("r+b") as opened:

@@ -54,7 +54,7 @@ def wal(disk):
 
 
 def batch(wal, size=1):
-    return wal.prepare(HardState(1, 1, 0), [Entry(1, wal.last_index + 1, data=b"x" * size)])
+    return wal.prepare(HardState(1, 1, 0), [Entry(1, wal._last_index + 1, data=b"x" * size)])
 
 
 def test_a_cut_and_a_purge_name_their_segments_and_all_bytes_are_counted(disk, wal, logged):

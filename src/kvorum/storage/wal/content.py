@@ -74,7 +74,6 @@ class SegmentContent:
         return crc
 
     def is_zero_from(self, start: int) -> bool:
-        """Return whether the file has only zeros from ``start`` on."""
         zeros = bytes(self._block_bytes)
         return all(zeros.startswith(piece) for piece in self._pieces(start, self.size))
 

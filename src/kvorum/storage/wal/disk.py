@@ -45,67 +45,50 @@ class Disk(Protocol):
 
     def open(self, path: str, *, write: bool = False, create: bool = False) -> int:
         """Open a file, private to its user; never truncates."""
-        ...
 
     def close(self, handle: int) -> None:
         """Close a handle and release the lock held through it."""
-        ...
 
     def try_lock(self, handle: int) -> bool:
         """Lock a file opened for writing until it is closed; return False if another handle has the lock."""
-        ...
 
-    def size(self, handle: int) -> int:
-        """Return the size of the file in bytes."""
-        ...
+    def size(self, handle: int) -> int: ...
 
     def pread(self, handle: int, size: int, offset: int) -> bytes:
         """Return up to ``size`` bytes from ``offset``; fewer only at the end of the file."""
-        ...
 
     def pwrite(self, handle: int, data: bytes, offset: int) -> None:
         """Write all of ``data`` at ``offset``, without a sync."""
-        ...
 
     def write_durable(self, handle: int, data: bytes, offset: int) -> None:
         """Write all of ``data`` at ``offset``, durably. Other unsynced data of the file may stay unsynced."""
-        ...
 
     def rewrite(self, handle: int, data: bytes, offset: int) -> None:
         """Write a part of a file again, so that the next sync covers it even if an earlier one failed."""
-        ...
 
     def fdatasync(self, handle: int) -> None:
         """Make everything written to the file durable."""
-        ...
 
     def truncate(self, handle: int, size: int) -> None: ...
 
     def preallocate(self, handle: int, size: int) -> None:
         """Grow the file to ``size`` with zeros, and reserve the space if the file system supports it."""
-        ...
 
-    def exists(self, path: str) -> bool:
-        """Return whether a file or directory exists."""
-        ...
+    def exists(self, path: str) -> bool: ...
 
     def list(self, path: str) -> list[str]:
         """Return the names in a directory, sorted."""
-        ...
 
     def make_dirs(self, path: str) -> None:
         """Create a directory and its missing parents, durably and private to their user."""
-        ...
 
     def rename(self, old: str, new: str) -> None:
         """Rename a file or directory. This replaces a file or an empty directory that has the new name."""
-        ...
 
     def unlink(self, path: str) -> None: ...
 
     def sync_dir(self, path: str) -> None:
         """Make creations, renames and removals in a directory durable."""
-        ...
 
 
 @final
@@ -138,10 +121,7 @@ class OsDisk:
         os.close(handle)
 
     def try_lock(self, handle: int) -> bool:
-        """See :class:`Disk`.
-
-        It uses the same kind of lock as etcd (``fileutil/lock_linux.go``), so each excludes the other.
-        """
+        """Take the same kind of lock as etcd (``fileutil/lock_linux.go``), so each excludes the other."""
         try:
             lock_like_etcd(handle, exclusive=True)
         except OSError as error:
@@ -156,15 +136,9 @@ class OsDisk:
 
     def pread(self, handle: int, size: int, offset: int) -> bytes:
         data = os.pread(handle, size, offset)
-        if len(data) == size or not data:
-            return data
-        parts = [data]
-        got = len(data)
-        while got < size and data:
-            data = os.pread(handle, size - got, offset + got)
-            parts.append(data)
-            got += len(data)
-        return b"".join(parts)
+        while len(data) < size and (more := os.pread(handle, size - len(data), offset + len(data))):
+            data += more
+        return data
 
     def pwrite(self, handle: int, data: bytes, offset: int) -> None:
         written = os.pwrite(handle, data, offset)
@@ -198,7 +172,7 @@ class OsDisk:
         os.ftruncate(handle, size)
 
     def preallocate(self, handle: int, size: int) -> None:
-        """See :class:`Disk`. glibc writes zeros if the file system has no fallocate.
+        """Reserve the space. glibc writes zeros if the file system has no fallocate.
 
         If there is too little space, ext4 fails but keeps what it has reserved, which is all free space. This
         method then restores the old size, because the log may continue in the remaining space.

@@ -24,8 +24,6 @@ type _Names = "dict[str, _File]"
 class _File:
     """The content that programs see, and the content on the medium."""
 
-    __slots__ = ("content", "dirty", "durable", "locked_by", "lost")
-
     def __init__(self, durable: bytes = b"") -> None:
         self.content = bytearray(durable)
         self.durable = bytearray(durable)
@@ -35,7 +33,6 @@ class _File:
         self.locked_by = -1
 
     def resize(self, size: int) -> None:
-        """Truncate the file, or grow it with zeros."""
         before = len(self.content)
         del self.content[size:]
         self.content.extend(bytes(size - len(self.content)))
@@ -85,19 +82,6 @@ class MemoryDisk:
     fail with ENOSPC.
     """
 
-    __slots__ = (
-        "_directories",
-        "_durable_names",
-        "_handles",
-        "_journal",
-        "_names",
-        "_next_handle",
-        "calls",
-        "capacity_bytes",
-        "fail_at",
-        "fail_errno",
-    )
-
     def __init__(self, *, capacity_bytes: int = 1 << 40) -> None:
         self.calls = 0
         self.capacity_bytes = capacity_bytes
@@ -105,7 +89,7 @@ class MemoryDisk:
         self.fail_errno: int = errno.EIO
         self._names: _Names = {}
         self._durable_names: _Names = {}
-        self._journal: list[tuple[set[str], Callable[[_Names], None]]] = []
+        self._journal: list[tuple[set[str], Callable[[_Names], object]]] = []
         self._directories: set[str] = set()
         self._handles: dict[int, _File] = {}
         self._next_handle = 3
@@ -175,39 +159,31 @@ class MemoryDisk:
         ):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    def _change(self, paths: set[str], change: Callable[[_Names], None]) -> None:
+    def _change(self, paths: set[str], change: Callable[[_Names], object]) -> None:
         self._journal.append(({os.path.dirname(path) for path in paths}, change))
         change(self._names)
 
     # --- what a program does with it ------------------------------------------------------------------------
 
     def open(self, path: str, *, write: bool = False, create: bool = False) -> int:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self._call()
         file = self._names.get(path)
         if file is None:
             if not create:
                 raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
-            file = _File()
-            fresh = file
-
-            def appear(names: _Names) -> None:
-                names[path] = fresh
-
-            self._change({path}, appear)
+            file = fresh = _File()
+            self._change({path}, lambda names: names.update({path: fresh}))
         handle = self._next_handle
         self._next_handle += 1
         self._handles[handle] = file
         return handle
 
     def close(self, handle: int) -> None:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         file = self._handles.pop(handle)
         if file.locked_by == handle:
             file.locked_by = -1
 
     def try_lock(self, handle: int) -> bool:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         file = self._handles[handle]
         if file.locked_by not in (-1, handle):
             return False
@@ -215,16 +191,13 @@ class MemoryDisk:
         return True
 
     def size(self, handle: int) -> int:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         return len(self._handles[handle].content)
 
     def pread(self, handle: int, size: int, offset: int) -> bytes:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self._call()
         return bytes(self._handles[handle].content[offset : offset + size])
 
     def pwrite(self, handle: int, data: bytes, offset: int) -> None:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         file = self._handles[handle]
         self._check_capacity(offset + len(data) - len(file.content))
         failure: OSError | None = None
@@ -241,26 +214,21 @@ class MemoryDisk:
             raise failure
 
     def write_durable(self, handle: int, data: bytes, offset: int) -> None:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self.pwrite(handle, data, offset)
         self._handles[handle].sync_range(offset, offset + len(data))
 
     def rewrite(self, handle: int, data: bytes, offset: int) -> None:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self.pwrite(handle, data, offset)
 
     def fdatasync(self, handle: int) -> None:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self._call()
         self._handles[handle].sync()
 
     def truncate(self, handle: int, size: int) -> None:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self._call()
         self._handles[handle].resize(size)
 
     def preallocate(self, handle: int, size: int) -> None:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self._call()
         file = self._handles[handle]
         self._check_capacity(size - len(file.content))
@@ -268,7 +236,6 @@ class MemoryDisk:
             file.resize(size)
 
     def exists(self, path: str) -> bool:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         return (
             path in self._names
             or path in self._directories
@@ -276,17 +243,14 @@ class MemoryDisk:
         )
 
     def list(self, path: str) -> list[str]:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self._call()
         return sorted(name[len(path) + 1 :] for name in self._names if os.path.dirname(name) == path)
 
     def make_dirs(self, path: str) -> None:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self._call()
         self._directories.add(path)
 
     def rename(self, old: str, new: str) -> None:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self._call()
         if old not in self._names and old not in self._directories:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), old)
@@ -302,23 +266,17 @@ class MemoryDisk:
             self._directories.add(new)
 
     def unlink(self, path: str) -> None:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self._call()
         if path not in self._names:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
-        self._change({path}, lambda names: _drop(names, path))
+        self._change({path}, lambda names: names.pop(path, None))
 
     def sync_dir(self, path: str) -> None:
-        """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self._call()
-        left: list[tuple[set[str], Callable[[_Names], None]]] = []
+        left = []
         for directories, change in self._journal:
             if path in directories:
                 change(self._durable_names)
             else:
                 left.append((directories, change))
         self._journal = left
-
-
-def _drop(names: _Names, path: str) -> None:
-    names.pop(path, None)

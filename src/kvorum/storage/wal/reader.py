@@ -27,7 +27,12 @@ from kvorum.storage.wal.content import SegmentContent
 from kvorum.storage.wal.decoder import DamagedRecordError, SegmentDecoder
 from kvorum.storage.wal.disk import Disk
 from kvorum.storage.wal.entries import EntryRun, StoredEntries
-from kvorum.storage.wal.errors import CorruptWalError, SnapshotMismatchError, TornTailError
+from kvorum.storage.wal.errors import (
+    CorruptWalError,
+    SnapshotMismatchError,
+    SnapshotNotFoundError,
+    TornTailError,
+)
 from kvorum.storage.wal.record import (
     CRC_TYPE,
     ENTRY_TYPE,
@@ -54,9 +59,8 @@ def decode_marker(data: bytes) -> WalSnapshot:
     """
     if not data.startswith(b"\x08"):  # etcd always writes the index, so an empty message is another record
         raise CodecError("not a snapshot marker")
-    message = record_pb2.Snapshot()
     try:
-        message.ParseFromString(data)
+        message = record_pb2.Snapshot.FromString(data)
     except DecodeError as error:
         raise CodecError(f"not a snapshot marker: {error}") from error
     conf_state = None
@@ -73,31 +77,6 @@ class LogReader:
     holds. Without a start, entries are not decoded, because a log may omit entries that a snapshot from the
     leader has replaced.
     """
-
-    __slots__ = (
-        "_bytes",
-        "_chained",
-        "_changes",
-        "_decodes_entries",
-        "_disk",
-        "_dropped",
-        "_first_kept_run",
-        "_kept",
-        "_kept_bytes",
-        "_on_record",
-        "_run_end",
-        "_runs",
-        "_start_term",
-        "crc",
-        "last_index",
-        "markers",
-        "matched",
-        "metadata",
-        "offset",
-        "start",
-        "state",
-        "tail_is_dirty",
-    )
 
     def __init__(
         self,
@@ -211,6 +190,13 @@ class LogReader:
         if self.state.commit > held:
             raise CorruptWalError(
                 path, self.offset, f"entries are missing (committed {self.state.commit}, last is {held})"
+            )
+
+    def check_matched(self, directory: str) -> None:
+        """Raise SnapshotNotFoundError unless the log has the marker of the start."""
+        if not self.matched:
+            raise SnapshotNotFoundError(
+                f"wal: no snapshot marker (index {self.start.index}, term {self.start.term}) in {directory}"
             )
 
     def _take_entry(self, entry: Entry, path: str, offset: int, crc: int) -> None:

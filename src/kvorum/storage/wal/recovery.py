@@ -15,7 +15,7 @@ from kvorum.raft.types import Entry, HardState
 from kvorum.runtime import failpoint
 from kvorum.storage.wal import segments as segment_files
 from kvorum.storage.wal.disk import Disk, OsDisk
-from kvorum.storage.wal.errors import SnapshotNotFoundError, TornTailError, WalError
+from kvorum.storage.wal.errors import TornTailError, WalError
 from kvorum.storage.wal.expected import NOTHING_EXPECTED, Expected
 from kvorum.storage.wal.reader import KEPT_BYTES, LogReader
 from kvorum.storage.wal.record import WalSnapshot
@@ -72,9 +72,8 @@ def recover(
                 raise
             repair(directory, error, disk=disk, segment_bytes=segment_bytes)
             repaired = True
-            expected = expected._replace(
-                lacks_database=False
-            )  # the segment may be full without the torn record
+            # The segment may be full without the torn record.
+            expected = expected._replace(lacks_database=False)
             continue
         except BaseException:
             wal.close()
@@ -184,11 +183,7 @@ def verify(directory: str, start: WalSnapshot, *, disk: Disk | None = None) -> H
         WalError: the log is damaged, or a segment or the snapshot's marker is missing.
         OSError: the disk failed.
     """
-    disk = disk or OsDisk()
     reader = read_log(directory, start=start, disk=disk)
     reader.finish(directory)
-    if not reader.matched:
-        raise SnapshotNotFoundError(
-            f"wal: no snapshot marker (index {start.index}, term {start.term}) in {directory}"
-        )
+    reader.check_matched(directory)
     return reader.state

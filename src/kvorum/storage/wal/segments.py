@@ -31,7 +31,6 @@ _LOCK_RETRY_SECONDS: Final = 0.02
 
 
 def segment_name(sequence: int, index: int) -> str:
-    """Return the name of a segment from its number and the index of its first entry."""
     return f"{sequence:016x}-{index:016x}.wal"
 
 
@@ -86,7 +85,9 @@ def select_segments(disk: Disk, directory: str, index: int | None) -> list[Segme
         WalNotFoundError: the first segment starts after the index, or one in between is missing.
     """
     segments = list_segments(disk, directory)
-    first = 0 if index is None else _last_at_or_before(segments, index)
+    first = 0
+    if index is not None:
+        first = max((at for at, segment in enumerate(segments) if segment.index <= index), default=-1)
     if first < 0:
         raise MissingStartError(
             f"wal: no segment in {directory} reaches back to index {index}, the first is {segments[0].path}; "
@@ -97,13 +98,6 @@ def select_segments(disk: Disk, directory: str, index: int | None) -> list[Segme
         if after.sequence != before.sequence + 1:
             raise MissingSegmentError(f"wal: a segment is missing between {before.path} and {after.path}")
     return segments
-
-
-def _last_at_or_before(segments: Sequence[Segment], index: int) -> int:
-    for at in range(len(segments) - 1, -1, -1):
-        if segments[at].index <= index:
-            return at
-    return -1
 
 
 def lock_segment(disk: Disk, segment: Segment) -> None:
@@ -245,8 +239,6 @@ def _unlink_if_free(disk: Disk, path: str) -> bool:
 @final
 class DirectoryLock:
     """Locks a member directory for this process until ``release`` or the end of the process."""
-
-    __slots__ = ("_disk", "_handle", "path")
 
     def __init__(self, directory: str) -> None:
         """Take the lock.

@@ -39,7 +39,7 @@ from kvorum.storage.own_directory import is_replaced
 from kvorum.storage.wal import segments as segment_files
 from kvorum.storage.wal.content import SegmentContent
 from kvorum.storage.wal.disk import REWRITE_BYTES, Disk, OsDisk
-from kvorum.storage.wal.errors import SnapshotNotFoundError, TornTailError, WalExistsError, WalFailedError
+from kvorum.storage.wal.errors import TornTailError, WalExistsError, WalFailedError
 from kvorum.storage.wal.expected import NOTHING_EXPECTED, SEAL_BYTES, Expected, LogEnd
 from kvorum.storage.wal.reader import KEPT_BYTES, LogReader
 from kvorum.storage.wal.record import WalSnapshot, encode_batch, encode_head, encode_marker
@@ -116,11 +116,11 @@ class Wal:
         segments: list[Segment],
         start: WalSnapshot,
         *,
-        writable: bool,
         disk: Disk,
-        segment_bytes: int,
-        unsafe_no_fsync: bool,
-        clock: Callable[[], float],
+        writable: bool = True,
+        segment_bytes: int = WAL_SEGMENT_BYTES,
+        unsafe_no_fsync: bool = False,
+        clock: Callable[[], float] = time.perf_counter,
     ) -> None:
         """Internal; use the class methods."""
         self.bytes_written = 0
@@ -182,7 +182,6 @@ class Wal:
             directory,
             [segment],
             WalSnapshot(),
-            writable=True,
             disk=disk,
             segment_bytes=segment_bytes,
             unsafe_no_fsync=unsafe_no_fsync,
@@ -221,7 +220,6 @@ class Wal:
             os.path.normpath(directory),
             segments,
             start,
-            writable=True,
             disk=disk,
             segment_bytes=segment_bytes,
             unsafe_no_fsync=unsafe_no_fsync,
@@ -237,16 +235,8 @@ class Wal:
             OSError: the disk failed.
         """
         disk = disk or OsDisk()
-        return cls(
-            os.path.normpath(directory),
-            segment_files.select_segments(disk, directory, start.index),
-            start,
-            writable=False,
-            disk=disk,
-            segment_bytes=WAL_SEGMENT_BYTES,
-            unsafe_no_fsync=True,
-            clock=time.perf_counter,
-        )
+        segments = segment_files.select_segments(disk, directory, start.index)
+        return cls(os.path.normpath(directory), segments, start, disk=disk, writable=False)
 
     def read_all(
         self, expected: Expected = NOTHING_EXPECTED, kept_bytes: int = KEPT_BYTES
@@ -278,11 +268,7 @@ class Wal:
             expected = expected._replace(is_preallocated=False)  # Kvorum 0.3.0 has crashed in that repair
         expected.check(reader, tail, content.size, False)
         reader.finish(tail.path)
-        if not reader.matched:
-            raise SnapshotNotFoundError(
-                f"wal: no snapshot marker (index {self._start.index}, term {self._start.term}) "
-                f"in {self._directory}"
-            )
+        reader.check_matched(self._directory)
         metadata = reader.metadata
         assert metadata is not None
         self._reading = False
@@ -327,13 +313,7 @@ class Wal:
 
     @property
     def state(self) -> HardState:
-        """The last saved hard state."""
         return self._state
-
-    @property
-    def last_index(self) -> int:
-        """Index of the last prepared entry or marker."""
-        return self._last_index
 
     @property
     def failure(self) -> BaseException | None:
