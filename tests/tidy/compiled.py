@@ -260,7 +260,7 @@ REVIEWED = {
         "server/snapshots/local": ("save_received", _CAN_WAIT),
         "server/stalls": ("_was_connected", _CAN_WAIT),
         "server/timed_out": ("_catch_up", _CAN_WAIT),
-        "server/v2/store": ("do list propose quorum_get", _CAN_WAIT),
+        "server/v2/store": ("list propose quorum_get", _CAN_WAIT),
         "storage/mvcc/write": ("_undo_changes", _CAN_WAIT),
     },
     recursion: {

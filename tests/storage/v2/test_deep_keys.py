@@ -8,7 +8,7 @@ import pytest
 
 from kvorum.base import limits
 from kvorum.base.steps import finish
-from kvorum.storage.v2.dump import recover_json, save_json
+from kvorum.storage.v2.dump import TreeError, load_v2, save_json
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.listing import TOO_LARGE, list_in_steps
 from kvorum.storage.v2.store import V2Store
@@ -94,5 +94,5 @@ def test_json_with_a_wrong_name_or_without_paths_is_refused(old: bytes, new: byt
     """A megabyte of nested directories that expire, without their paths, would take gigabytes."""
     tables = MemoryTables()
     V2Store(tables, Clock()).set("/1/a/b", value="x")
-    with pytest.raises(ValueError, match="a wrong name or path"):
-        recover_json(save_json(tables).replace(old, new), MemoryTables())
+    with pytest.raises(TreeError, match="a wrong name or path"):
+        load_v2(save_json(tables).replace(old, new), MemoryTables())

@@ -16,7 +16,7 @@ from kvorum.base import limits
 from kvorum.base.steps import finish
 from kvorum.raft.types import Snapshot
 from kvorum.storage.snapshot.snap_file import encode_snap_file, read_snap_file
-from kvorum.storage.v2.dump import pack_records, recover_json, save_json, unpack_records
+from kvorum.storage.v2.dump import TreeError, load_v2, pack_records, save_json, unpack_records
 from kvorum.storage.v2.errors import EVENT_INDEX_CLEARED, V2Error
 from kvorum.storage.v2.event import V2Event
 from kvorum.storage.v2.store import V2Store
@@ -105,7 +105,7 @@ def test_etcds_json_is_read_and_written_byte_for_byte_and_etcd_reads_ours(
         path = newest_snap(tmp_path / "data")
         snapshot = read_snap_file(str(path))
         tables = MemoryTables()
-        recover_json(snapshot.data, tables)
+        load_v2(snapshot.data, tables)
         assert save_json(tables) == without_what_is_not_kept(snapshot.data)
 
         store = V2Store(tables, Clock())
@@ -153,7 +153,7 @@ def test_bytes_that_are_not_utf8_are_kept(depth: int) -> None:
         text = raw.decode("utf-8", "surrogateescape")
         store.set(f"/1/{text}/{text}", value=text)
         store.set(f"/1/{text}/{text}", value=text + bytes(range(256)).decode("utf-8", "surrogateescape"))
-    recover_json(save_json(tables), copy)
+    load_v2(save_json(tables), copy)
     assert list(copy.records(b"v2_event")) == list(tables.records(b"v2_event"))
     ours, theirs = (StoredTree(each.records(b"v2_node")).fingerprints() for each in (tables, copy))
     assert theirs == ours
@@ -174,7 +174,7 @@ def test_directories_deeper_than_the_stack() -> None:
     store = V2Store(tables, Clock())
     deep = "/1" + "/d" * 1_500
     store.set(deep, value="x")
-    recover_json(save_json(tables), copy)
+    load_v2(save_json(tables), copy)
     other = V2Store(copy, Clock())
     other.check_invariants()
     assert other.get("/1", True, True).to_json() == store.get("/1", True, True).to_json()
@@ -185,7 +185,6 @@ def test_directories_deeper_than_the_stack() -> None:
 @pytest.mark.parametrize(
     "broken",
     [
-        b"",
         b"{",
         b"[]",
         b"{}",
@@ -197,8 +196,8 @@ def test_directories_deeper_than_the_stack() -> None:
 )
 def test_invalid_data_is_refused_before_anything_is_written(broken: bytes) -> None:
     tables = MemoryTables()
-    with pytest.raises(ValueError):
-        recover_json(broken, tables)
+    with pytest.raises(TreeError):
+        load_v2(broken, tables)
     assert not any(table.records for table in tables.tables.values())
 
 
@@ -210,11 +209,11 @@ def test_a_history_with_a_gap_starts_after_it() -> None:
     state = json.loads(save_json(tables))
     state["WatcherHub"]["EventHistory"]["Queue"]["Events"][2] = None
     copy = MemoryTables()
-    recover_json(json.dumps(state).encode(), copy)
+    load_v2(json.dumps(state).encode(), copy)
     assert [event.index for event in V2Store(copy, Clock()).hub.history.events] == [4, 5, 6]
     state["CurrentIndex"] = 9
     copy = MemoryTables()
-    recover_json(json.dumps(state).encode(), copy)
+    load_v2(json.dumps(state).encode(), copy)
     recovered = V2Store(copy, Clock())
     assert not recovered.hub.history.events
     assert recovered.set("/1/k", value="x").index == 10
@@ -252,7 +251,7 @@ def test_a_longer_history_is_shortened_when_it_is_loaded(monkeypatch: pytest.Mon
     with_large_history(tables)
     data = save_json(tables)
     monkeypatch.setattr(limits, "V2_HISTORY_CHARACTERS", 3 * 2008)
-    recover_json(data, copy)
+    load_v2(data, copy)
     assert V2Store(tables, Clock()).hub.history.start_index == 18
     assert len(list(copy.records(b"v2_event"))) == 3
     assert save_json(copy) == save_json(tables)

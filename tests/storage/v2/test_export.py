@@ -1,6 +1,6 @@
 """What the JSON of a tree contains."""
 
-from kvorum.storage.v2.dump import recover_json, save_json
+from kvorum.storage.v2.dump import load_v2, save_json
 from kvorum.storage.v2.store import V2Store
 from tests.storage.v2.clock import Clock
 from tests.storage.v2.test_apply import FAR
@@ -10,7 +10,7 @@ from tests.support.tables import MemoryTables
 
 def loaded(data):
     tables = MemoryTables()
-    recover_json(data, tables)
+    load_v2(data, tables)
     return V2Store(tables, Clock())
 
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from kvorum.base.steps import finish
-from kvorum.storage.v2.dump import recover_json, save_json
+from kvorum.storage.v2.dump import load_v2, save_json
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.event import V2Event
 from kvorum.storage.v2.node import TreeNode, new_root
@@ -168,7 +168,7 @@ class StoreAgainstModel(RuleBasedStateMachine):
     def travel_as_json(self) -> None:
         before = self.store
         self.tables, source = MemoryTables(), self.tables
-        recover_json(save_json(source), self.tables)
+        load_v2(save_json(source), self.tables)
         if b"\xff" in b"".join(source.table(b"v2_node").records.values()) + b"".join(
             source.table(b"v2_event").records.values()
         ):

@@ -26,7 +26,7 @@ def test_errors_are_etcds() -> None:
         rows = [
             (int(row["errorCode"]), int(row["http_status"]), row["message"]) for row in csv.DictReader(file)
         ]
-    assert rows == [
+    assert [row for row in rows if row[0] in errors.MESSAGES] == [
         (code, V2Error(code).status, message) for code, message in sorted(errors.MESSAGES.items())
     ]
 

@@ -46,25 +46,16 @@ class AuthHandlers:
 
     def install(self, http: HttpServer) -> None:
         """Register the routes for all methods. As in etcd, the path is checked before the method."""
-        for path in ("/users", "/users/"):
-            http.route("*", PREFIX + path, self.users)
-        for path in ("/roles", "/roles/"):
-            http.route("*", PREFIX + path, self.roles)
+        for slash in ("", "/"):
+            http.route("*", f"{PREFIX}/users{slash}", partial(self._route, self._list_users, self._one_user))
+            http.route("*", f"{PREFIX}/roles{slash}", partial(self._route, self._list_roles, self._one_role))
         http.route("*", PREFIX + "/enable", self.enable)
-
-    async def users(self, request: HttpRequest) -> HttpResponse:
-        """Handle ``/users`` and ``/users/<name>``."""
-        return await self._route(request, self._list_users, self._one_user)
-
-    async def roles(self, request: HttpRequest) -> HttpResponse:
-        """Handle ``/roles`` and ``/roles/<name>``."""
-        return await self._route(request, self._list_roles, self._one_role)
 
     async def enable(self, request: HttpRequest) -> HttpResponse:
         """Handle ``/enable``: GET returns the state, PUT enables authentication, DELETE disables it."""
         return await self._run_as_root(request, _ONE, self._enable, "", reading_is_free=True)
 
-    async def _route(self, request: HttpRequest, every: Operation, one: Operation) -> HttpResponse:
+    async def _route(self, every: Operation, one: Operation, request: HttpRequest) -> HttpResponse:
         pieces = posixpath.normpath(request.path[len(PREFIX) :]).split("/")
         if len(pieces) == 2:
             return await self._run_as_root(request, _ALL, every, "")
@@ -166,7 +157,7 @@ class AuthHandlers:
             raise MessageError(400, _BAD_JSON) from None
         if wanted.name != name:
             raise MessageError(400, "Role JSON name does not match the name in the URL")
-        if not _has_changes(wanted):
+        if all(part is None or part.is_empty for part in (wanted.grant, wanted.revoke)):
             await credentials.create_role(wanted)
             return self._responses.json(wanted.to_json() + "\n", 201)
         if not wanted.permissions.is_empty:
@@ -210,11 +201,6 @@ def _gather(texts: Iterator[str]) -> Steps[deque[bytes]]:
             yield
     pieces.append(bytes(piece) + b"\n")
     return pieces
-
-
-def _has_changes(role: Role) -> bool:
-    """Return whether a request for a role changes an existing one."""
-    return any(part is not None and not part.is_empty for part in (role.grant, role.revoke))
 
 
 def _check_form(request: HttpRequest) -> None:

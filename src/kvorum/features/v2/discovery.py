@@ -11,11 +11,14 @@ Any client may create a token, so everything that a token costs is limited (base
 """
 
 import re
+import secrets
+import time
 from collections.abc import Callable, Coroutine
 from http import HTTPStatus
 from typing import Any, Final, final
 
 from kvorum.errors import EtcdError
+from kvorum.features.host import Host
 from kvorum.features.v2 import limits
 from kvorum.features.v2.key_request import parse_key_request
 from kvorum.features.v2.keys import KeyOperations
@@ -24,7 +27,7 @@ from kvorum.net.http1.forms import read_form
 from kvorum.net.http1.router import NOT_FOUND
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
-from kvorum.server.v2.store import REGISTRY, Outcome, V2Server
+from kvorum.server.v2.store import REGISTRY, Outcome
 from kvorum.storage.v2.errors import KEY_NOT_FOUND, V2Error
 from kvorum.storage.v2.event import NodeView
 from kvorum.storage.v2.paths import PREFIX, STORE_PREFIX
@@ -41,7 +44,6 @@ _TOKEN: Final = re.compile(r"/([0-9a-f]{32})(/.*)?\Z")
 _MEMBER: Final = re.compile(r"/[0-9a-f]{1,16}\Z")
 _HOST: Final = re.compile(r"[A-Za-z0-9\-._:\[\]]{1,255}\Z")
 _NUMBER: Final = re.compile(r"[0-9]{1,9}\Z")
-_NANOSECONDS: Final = 1_000_000_000
 
 
 @final
@@ -66,44 +68,20 @@ class RateLimiter:
 
 @final
 class DiscoveryService:
-    """Creates tokens, and serves the keys below them.
+    """Creates tokens, and serves the keys below them."""
 
-    Args:
-        v2: the v2 store.
-        answers: encodes the responses.
-        keys: runs the requests for keys.
-        ttl_ns: lifetime of a token, in nanoseconds.
-        wall_clock: returns nanoseconds since 1970.
-        allowance: limits the rate of new tokens.
-        new_token: returns 32 random hexadecimal digits that can't be guessed.
-        fallback_host: the host in a token's URL if the request names none.
-    """
-
-    def __init__(
-        self,
-        v2: V2Server,
-        responses: V2Responses,
-        keys: KeyOperations,
-        *,
-        ttl_ns: int,
-        wall_clock: Callable[[], int],
-        rate_limiter: RateLimiter,
-        new_token: Callable[[], str],
-        fallback_host: str,
-    ) -> None:
-        self._v2: Final = v2
+    def __init__(self, host: Host, responses: V2Responses) -> None:
+        self._v2: Final = host.node.v2
         self._responses: Final = responses
-        self._keys: Final = keys
-        self._ttl_ns: Final = ttl_ns
-        self._wall_clock: Final = wall_clock
-        self._rate_limiter: Final = rate_limiter
-        self._new_token: Final = new_token
-        self._fallback_host: Final = fallback_host
+        self._keys: Final = KeyOperations(self._v2, responses, host.log)
+        self._config: Final = host.config
+        self._rate_limiter: Final = RateLimiter(
+            limits.DISCOVERY_SERVICE_BURST, limits.DISCOVERY_SERVICE_SECONDS_PER_TOKEN, host.node.timers.time
+        )
         self._registering: Final[dict[str, dict[HttpRequest, None]]] = {}
         """The registrations that wait for the log, by directory."""
 
     def install(self, http: HttpServer) -> None:
-        """Register ``/new`` and the tokens' paths."""
         body_bytes = 4 * limits.DISCOVERY_SERVICE_VALUE_BYTES
         http.route(("GET", "PUT", "POST"), "/new", self.new, max_body_bytes=body_bytes)
         http.route("*", "/", self.below_token, max_body_bytes=body_bytes)
@@ -111,7 +89,6 @@ class DiscoveryService:
     # --- tokens -------------------------------------------------------------------------------------------
 
     async def new(self, request: HttpRequest) -> HttpResponse:
-        """Create a token for a cluster of ``size`` members."""
         try:
             wanted = read_form(request).get("size", str(DISCOVERY_SERVICE_DEFAULT_SIZE))
         except ValueError as error:
@@ -119,13 +96,14 @@ class DiscoveryService:
         largest = limits.DISCOVERY_SERVICE_MAX_SIZE
         if not _NUMBER.match(wanted) or not 0 < int(wanted) <= largest:
             return error_response(HTTPStatus.BAD_REQUEST, f"size must be a number from 1 to {largest}")
-        if self._live_tokens() >= limits.DISCOVERY_SERVICE_TOKENS:
+        # Directories without a TTL are left by members that registered too late.
+        if sum(1 for node in self._tokens() if node.expiration) >= limits.DISCOVERY_SERVICE_TOKENS:
             text = "there are too many tokens; wait until some have expired"
             return error_response(HTTPStatus.SERVICE_UNAVAILABLE, text)
         if not self._rate_limiter.take():
             text = "too many new tokens; try again in a moment"
             return error_response(HTTPStatus.TOO_MANY_REQUESTS, text, (("Retry-After", "1"),))
-        token = self._new_token()
+        token = secrets.token_hex(16)
         try:
             await self._create_token(token, int(wanted))
         except (EtcdError, V2Error) as error:
@@ -133,19 +111,15 @@ class DiscoveryService:
         return HttpResponse(200, f"{self._base(request)}/{token}".encode())
 
     async def _create_token(self, token: str, size: int) -> None:
-        ends = self._wall_clock() + self._ttl_ns
+        ends = time.time_ns() + self._config.discovery_service_ttl
         directory = V2Request("PUT", f"{_STORED}/{token}")
         directory.dir, directory.prev_exist, directory.expiration = True, False, ends
         await self._v2.do(directory)
         await self._v2.do(V2Request("PUT", f"{_STORED}/{token}/_config/size", str(size)))
 
-    def _live_tokens(self) -> int:
-        """Count the tokens. Directories without TTL are left by members that registered too late."""
-        return sum(1 for node in self._list(_STORED) if node.expiration)
-
-    def _list(self, path: str) -> list[NodeView]:
+    def _tokens(self) -> list[NodeView]:
         try:
-            return self._v2.get(path).node.nodes or []
+            return self._v2.get(_STORED).node.nodes or []
         except V2Error:
             return []
 
@@ -153,7 +127,7 @@ class DiscoveryService:
         """Return this server's URL, with the host that the client used."""
         scheme = "https" if request.extra_info("ssl_object") is not None else "http"
         host = request.header("host") or ""
-        return f"{scheme}://{host if _HOST.match(host) else self._fallback_host}"
+        return f"{scheme}://{host if _HOST.match(host) else self._config.advertise_client_urls[0].address}"
 
     # --- keys below a token -------------------------------------------------------------------------------
 
@@ -167,7 +141,7 @@ class DiscoveryService:
         token, rest = found[1], found[2] or ""
         request.path = f"{PREFIX}{REGISTRY}{request.path}"
         try:
-            parsed, no_value = parse_key_request(request, self._wall_clock())
+            parsed, no_value = parse_key_request(request, time.time_ns())
         except V2Error as error:
             return self._responses.outcome(request, error)
         if request.method in ("GET", "HEAD"):

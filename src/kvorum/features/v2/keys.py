@@ -5,6 +5,7 @@ read needs a task. So does a request with a password, because the password is ch
 etcd 3.4.23 ``v2http/client.go`` (keysHandler), ``v2_server.go``.
 """
 
+import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, final
 
@@ -19,6 +20,7 @@ from kvorum.server.v2.store import Done, V2Server
 from kvorum.storage.v2.errors import UNAUTHORIZED, V2Error
 from kvorum.storage.v2.paths import PREFIX
 from kvorum.storage.v2.request import V2Request
+from kvorum.telemetry.logging import Logger
 
 METHODS: Final = ("HEAD", "GET", "PUT", "POST", "DELETE")
 type IsAllowed = Callable[[], bool]
@@ -31,10 +33,10 @@ _REFUSED: Final = V2Error(UNAUTHORIZED, "Insufficient credentials")
 class KeyOperations:
     """Runs requests for keys after their checks."""
 
-    def __init__(self, v2: V2Server, responses: V2Responses, polls: LongPolls) -> None:
+    def __init__(self, v2: V2Server, responses: V2Responses, log: Logger) -> None:
         self._v2: Final = v2
         self._responses: Final = responses
-        self._polls: Final = polls
+        self._polls: Final = LongPolls(v2, responses, log)
         self.check_undisputed: Final[Callable[[], None]] = v2.check_undisputed
 
     def guard_polls(self, access: V2Access) -> None:
@@ -87,15 +89,12 @@ class KeyOperations:
 
 @final
 class KeysHandler:
-    """Handles requests for keys. ``clock`` returns nanoseconds since 1970, for TTLs."""
-
     def __init__(
         self,
         keys: KeyOperations,
         responses: V2Responses,
         access: V2Access,
         up_to_date: UpToDate,
-        clock: Callable[[], int],
         max_form_bytes: int,
     ) -> None:
         keys.guard_polls(access)
@@ -104,7 +103,6 @@ class KeysHandler:
         self._access: Final = access
         self._is_open: Final = access.is_open
         self._up_to_date: Final = up_to_date
-        self._clock: Final = clock
         self._max_form_bytes: Final = max_form_bytes
         """The size of a decoded form from which its values cannot fit into a log entry."""
 
@@ -116,7 +114,7 @@ class KeysHandler:
         if len(body) > self._max_form_bytes and len(body) - 2 * body.count(b"%") > self._max_form_bytes:
             return self._responses.outcome(request, ERR_REQUEST_TOO_LARGE())  # decoding it would take long
         try:
-            parsed, no_value = parse_key_request(request, self._clock())
+            parsed, no_value = parse_key_request(request, time.time_ns())
         except V2Error as error:
             return self._responses.outcome(request, error)
         if parsed.quorum and parsed.method == "GET":
@@ -147,7 +145,6 @@ class KeysHandler:
         return await answer if isinstance(answer, Coroutine) else answer
 
     async def _checked(self, request: HttpRequest, parsed: V2Request, no_value: bool) -> HttpResponse | None:
-        """Run the request if its user has permission."""
         key = request.path[len(PREFIX) :]
         is_allowed = await self._access.check_of_key(request, key, recursive=parsed.recursive)
         if not is_allowed():

@@ -190,7 +190,6 @@ class LongPoll:
             self._end(b"")
 
     def _next_piece(self) -> bytes | None:
-        """Return the next event, or a piece of it, or None."""
         if self._pieces is None:
             event = self._watcher.take()
             if event is None or event.value_size < LONG_VALUE:

@@ -6,7 +6,6 @@ from kvorum.runtime.tasks import checkpoint, lanes
 
 
 async def line_in_steps(pieces: Iterator[str]) -> AsyncIterator[bytes]:
-    """Yield one piece of JSON in each step, and then the line end."""
     await checkpoint(lanes().long)
     for piece in pieces:
         yield piece.encode()

@@ -3,7 +3,7 @@
 Source of behaviour: etcd 3.4.23 ``v2http/client.go`` (membersHandler, machinesHandler), ``httptypes``.
 """
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from functools import partial
 from typing import Any, Final, final
 
@@ -14,13 +14,12 @@ from kvorum.base.go_json import json_string
 from kvorum.base.golang import MAX_UINT64
 from kvorum.base.urls import parse_urls
 from kvorum.cluster.conf_changes import ERR_ID_REMOVED, MemberInfo
-from kvorum.cluster.membership import Cluster
-from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.errors import ERR_MEMBER_EXIST, ERR_MEMBER_NOT_FOUND, ERR_PEER_URL_EXIST, EtcdError
 from kvorum.features.v2.limits import V2_MEMBER_BODY_BYTES
 from kvorum.features.v2.responses import V2Responses, method_not_allowed
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import TEXT_PLAIN, HttpRequest, HttpResponse
+from kvorum.server.node import Node
 from kvorum.storage.v2 import deep_json
 from kvorum.telemetry.logging import hex_id
 
@@ -31,21 +30,12 @@ _HEX: Final = frozenset("0123456789abcdefABCDEF")
 
 @final
 class MembersHandler:
-    """Lists and changes members. ``leader`` returns the leader's ID, or 0 if there is no leader."""
-
-    def __init__(
-        self,
-        responses: V2Responses,
-        access: MembershipAccess,
-        cluster: Cluster,
-        changes: Reconfigure,
-        leader: Callable[[], int],
-    ) -> None:
+    def __init__(self, responses: V2Responses, access: MembershipAccess, node: Node) -> None:
         self._responses: Final = responses
         self._access: Final = access
-        self._cluster: Final = cluster
-        self._changes: Final = changes
-        self._leader: Final = leader
+        self._cluster: Final = node.cluster
+        self._changes: Final = node.reconfigure
+        self._position: Final = node.position
 
     def install(self, http: HttpServer) -> None:
         for path in (PREFIX, PREFIX + "/"):
@@ -61,7 +51,6 @@ class MembersHandler:
             return self._responses.refusal(error)
 
     def machines(self, request: HttpRequest) -> HttpResponse:
-        """Return the client URLs of all members."""
         urls = sorted(url for member in self._cluster.listed() for url in member.client_urls)
         return HttpResponse(200, ", ".join(urls).encode(), (TEXT_PLAIN,) if urls else ())
 
@@ -72,7 +61,7 @@ class MembersHandler:
             members = ",".join(map(_json_of, self._cluster.listed()))
             return self._responses.json(f'{{"members":[{members}]}}\n')
         if rest == "leader":
-            member = self._cluster.member(self._leader())
+            member = self._cluster.member(self._position.leader)
             if member is None:
                 raise MessageError(503, "During election")
             return self._responses.json(_json_of(member) + "\n")

@@ -62,7 +62,6 @@ class V2Responses:
         return HttpResponse(200, node, ())
 
     def begin_stream(self, request: HttpRequest, start_index: int) -> None:
-        """Send the headers of a long poll's response."""
         self._add_index_headers(request, start_index)
         request.begin(HttpResponse(200, b"", ()))
 

@@ -3,18 +3,15 @@
 Source of behaviour: etcd 3.4.23 ``v2http/client.go`` (statsHandler), ``v2stats/server.go``, ``leader.go``.
 """
 
-from collections.abc import Callable
+import time
 from typing import Final, final
 
 from kvorum.api.v2_auth.errors import MessageError
 from kvorum.base.duration import Duration
 from kvorum.base.go_json import json_string
-from kvorum.cluster.membership import Cluster
-from kvorum.cluster.peer.metrics import PeerMetrics
+from kvorum.features.host import Host
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
-from kvorum.server.position import MemberPosition
-from kvorum.server.v2.store import V2Server
 from kvorum.storage.v2.times import format_time
 from kvorum.telemetry.logging import hex_id
 
@@ -23,29 +20,11 @@ PREFIX: Final = "/v2/stats"
 
 @final
 class StatsHandlers:
-    """Handles the three routes.
-
-    ``clock`` returns nanoseconds since 1970, ``loop_time`` the event loop's time in seconds.
-    """
-
-    def __init__(
-        self,
-        position: MemberPosition,
-        v2: V2Server,
-        cluster: Cluster,
-        peers: PeerMetrics,
-        name: str,
-        clock: Callable[[], int],
-        loop_time: Callable[[], float],
-    ) -> None:
-        self._position: Final = position
-        self._v2: Final = v2
-        self._cluster: Final = cluster
-        self._peers: Final = peers
-        self._name: Final = name
-        self._clock: Final = clock
-        self._loop_time: Final = loop_time
-        self._started: Final = clock()
+    def __init__(self, host: Host) -> None:
+        self._node: Final = host.node
+        self._peers: Final = host.peers.metrics
+        self._name: Final = host.config.name
+        self._started: Final = time.time_ns()
 
     def install(self, http: HttpServer) -> None:
         http.route("GET", PREFIX + "/store", self.store)
@@ -53,14 +32,14 @@ class StatsHandlers:
         http.route("GET", PREFIX + "/leader", self.leader)
 
     def store(self, request: HttpRequest) -> HttpResponse:
-        return HttpResponse(200, self._v2.stats_json(), (APPLICATION_JSON,))
+        return HttpResponse(200, self._node.v2.store.stats_json(), (APPLICATION_JSON,))
 
     def self_stats(self, request: HttpRequest) -> HttpResponse:
-        position = self._position
+        position = self._node.position
         state = "StateLeader" if position.is_leader else "StateFollower"
         leader = hex_id(position.leader) if position.leader else ""
-        uptime = Duration.from_seconds(self._loop_time() - position.leader_since)
-        since = format_time(self._clock() - uptime)
+        uptime = Duration.from_seconds(self._node.timers.time() - position.leader_since)
+        since = format_time(time.time_ns() - uptime)
         text = (
             f'{{"name":{json_string(self._name)},"id":"{hex_id(position.member_id)}","state":"{state}",'
             f'"startTime":"{format_time(self._started)}","leaderInfo":{{"leader":"{leader}",'
@@ -71,12 +50,12 @@ class StatsHandlers:
 
     def leader(self, request: HttpRequest) -> HttpResponse:
         """Return the followers. Only the leader answers."""
-        position = self._position
+        position = self._node.position
         if not position.is_leader:
             return MessageError(403, "not current leader").response()
         followers = ",".join(
             f'"{hex_id(member.id)}":{self._peers.follower_json(hex_id(member.id))}'
-            for member in self._cluster.listed()
+            for member in self._node.cluster.listed()
             if member.id != position.member_id
         )
         text = f'{{"leader":"{hex_id(position.member_id)}","followers":{{{followers}}}}}'

@@ -22,7 +22,7 @@ not compared.
 
 import asyncio
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -31,14 +31,15 @@ from typing import Final, final
 from kvorum.base import limits
 from kvorum.base.steps import Steps
 from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.errors import ERR_STOPPED, UNAVAILABLE, EtcdError
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.timers import pause
-from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER, PeerRequests
-from kvorum.server.node import Node
-from kvorum.server.v2.recovery import V2_TREE_SECONDS, TreeRecovery
+from kvorum.server.driver import Driver
+from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER
+from kvorum.server.v2.recovery import CLUSTER_HEADER, V2_TREE_SECONDS, TreeRecovery
 from kvorum.server.v2.store import LACKS_WRITES
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
@@ -52,7 +53,6 @@ from kvorum.storage.wal.disk import OsDisk
 from kvorum.telemetry.logging import Logger, hex_id
 
 PATH: Final = "/members/kvorum/v2/compare"
-_CLUSTER: Final = "X-Etcd-Cluster-ID"
 _LOOK, _HASH, _HOLD, _REPAIR = "look", "hash", "hold", "repair"
 """What one member asks of another."""
 _POLL_SECONDS: Final = 1.0
@@ -71,33 +71,18 @@ class _UnrepairedError(Exception):
 
 @final
 class TreeAgreement:
-    """The comparisons and repairs of one member.
-
-    Args:
-        folder: where the values of a replaced tree are saved.
-        applies_v2: returns whether a member has a v2 tree, or None if it has not connected yet.
-        drop_log: keeps other members from replaying the log up to an index.
-    """
+    """The comparisons and repairs of one member. The values of a replaced tree are saved in ``folder``."""
 
     def __init__(
-        self,
-        node: Node,
-        recovery: TreeRecovery,
-        client: PeerRequests,
-        folder: Path,
-        log: Logger,
-        *,
-        applies_v2: Callable[[int], bool | None],
-        drop_log: Callable[[int], None],
+        self, driver: Driver, recovery: TreeRecovery, peers: PeerTransport, folder: Path, log: Logger
     ) -> None:
-        self._node: Final = node
-        self._v2: Final = node.v2
+        self._node: Final = driver.node
+        self._v2: Final = driver.node.v2
+        self._snapshots: Final = driver.snapshots
         self._recovery: Final = recovery
-        self._client: Final = client
+        self._peers: Final = peers
         self._folder: Final = folder
         self._log: Final = log
-        self._applies_v2: Final = applies_v2
-        self._drop_log: Final = drop_log
         self._task: asyncio.Task[None] | None = None
         self._is_running = self._is_suspected = self._is_confirmed = False
         self._members_seen = self._unused_at = -1
@@ -118,7 +103,6 @@ class TreeAgreement:
         self._v2.release_writes(ERR_STOPPED())
 
     def start_if_due(self) -> None:
-        """Start a comparison, unless one runs or nothing calls for one."""
         v2 = self._v2
         if self._task is not None or not self._is_running:
             return
@@ -217,7 +201,7 @@ class TreeAgreement:
         raise _UnrepairedError("the v2 tree keeps changing, or no member can send the right one")
 
     def _voters(self) -> set[int]:
-        return {one.id for one in self._node.cluster.voters() if self._applies_v2(one.id) is not False}
+        return {one.id for one in self._node.cluster.voters() if self._peers.applies_v2(one.id) is not False}
 
     def _confirm(self, trees: dict[int, TreeSummary]) -> None:
         """End the retries if a majority has answered. Each of the others compares itself."""
@@ -317,7 +301,7 @@ class TreeAgreement:
     def _note_replaced(self) -> None:
         """Keep the archive and the other members from replaying the log, which leads to the old tree."""
         index = self._v2.replaced_at = self._node.store.applied.index
-        self._drop_log(index)
+        self._snapshots.drop_log(index)
 
     def _save_values(self, tree: V2Store, changed_at: int) -> str:
         """Write the values that ``tree`` lacks to a file, and return its path or "none". Runs in a thread."""
@@ -361,8 +345,8 @@ class TreeAgreement:
         """Return the member's response, or nothing if it does not answer or cannot compare."""
         seconds = {_HASH: V2_TREE_SECONDS, _LOOK: self._node.options.election_seconds}.get(action, 0.0)
         request = partial(
-            self._client.request,
-            headers=((_CLUSTER, hex_id(self._node.cluster.id)),),
+            self._peers.client.request,
+            headers=((CLUSTER_HEADER, hex_id(self._node.cluster.id)),),
             body=json.dumps({"to": member.id, "action": action, "log_index": log_index}).encode(),
             timeout_seconds=max(seconds, _POLL_SECONDS),
         )
@@ -374,7 +358,7 @@ class TreeAgreement:
 
     async def _answer(self, request: HttpRequest) -> HttpResponse:
         cluster = self._node.cluster
-        if request.header(_CLUSTER) != hex_id(cluster.id):
+        if request.header(CLUSTER_HEADER) != hex_id(cluster.id):
             return error_response(412, OTHER_CLUSTER)
         try:
             asked = json.loads(request.body)

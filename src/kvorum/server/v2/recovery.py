@@ -21,21 +21,24 @@ sends a snapshot, which contains its tree.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.steps import Steps
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import PeerResponse
-from kvorum.cluster.membership import Cluster
+from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.errors import EtcdError
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
-from kvorum.runtime.timers import Timers, pause
-from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER, PeerRequests
-from kvorum.server.proposals import Propose
-from kvorum.server.v2.store import V2Server
+from kvorum.runtime.callbacks import settle
+from kvorum.runtime.timers import pause
+from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER
+from kvorum.server.node import Node
+from kvorum.server.snapshots.transfer import SnapshotSource
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import LocalWork, Result
 from kvorum.storage.v2.comparison import is_unused
@@ -52,7 +55,7 @@ STATE_PATH: Final = "/members/kvorum/v2"
 TREE_PATH: Final = "/members/kvorum/v2/tree"
 _ALL_WRITES: Final = b"complete"
 """The answer of a member whose tree is complete. Others answer with a log index."""
-_CLUSTER: Final = "X-Etcd-Cluster-ID"
+CLUSTER_HEADER: Final = "X-Etcd-Cluster-ID"
 _INDEX: Final = "X-Raft-Index"
 
 _COMPLETE: Final = 1 << 64
@@ -63,86 +66,27 @@ _NO_TREE: Final = -1
 
 
 @final
-class TreeHandlers:
-    """Answers other members that need the v2 tree.
+class TreeRecovery:
+    """Completes the v2 tree of this member, and answers other members that need it."""
 
-    ``export`` returns a log index and the tree's records at that index. It may raise OSError or ValueError.
-    """
-
-    def __init__(
-        self, v2: V2Server, cluster_id: int, export: Callable[[], Awaitable[tuple[int, bytes]]], log: Logger
-    ) -> None:
-        self._v2: Final = v2
-        self._cluster_id: Final = hex_id(cluster_id)
-        self._export: Final = export
+    def __init__(self, node: Node, peers: PeerTransport, snapshots: SnapshotSource, log: Logger) -> None:
+        self._node: Final = node
+        self._v2: Final = node.v2
+        self._cluster: Final = node.cluster
+        self._peers: Final = peers
+        self._snapshots: Final = snapshots
         self._log: Final = log
         self._exporting = False
-
-    def install(self, http: HttpServer) -> None:
-        """Register the routes at the peer port."""
-        http.route("GET", STATE_PATH, self.state)
-        http.route("GET", TREE_PATH, self.tree)
-
-    def state(self, request: HttpRequest) -> HttpResponse:
-        """Answer with the log index after which the tree lacks writes, or ``complete``."""
-        if request.header(_CLUSTER) != self._cluster_id:
-            return error_response(412, OTHER_CLUSTER)
-        self._v2.hold_writes()
-        lacks = self._v2.store.lacks_after
-        return HttpResponse(200, _ALL_WRITES if lacks is None else b"%d" % lacks)
-
-    async def tree(self, request: HttpRequest) -> HttpResponse:
-        """Answer with the tree."""
-        if request.header(_CLUSTER) != self._cluster_id:
-            return error_response(412, OTHER_CLUSTER)
-        if self._exporting:
-            return error_response(503, "another member copies the v2 tree")
-        self._exporting = True
-        try:
-            index, tree = await self._export()
-        except (OSError, ValueError) as error:
-            self._log.warn("cannot export the v2 tree for another member", error=error)
-            return error_response(503, str(error))
-        finally:
-            self._exporting = False
-        return HttpResponse(200, tree, ((_INDEX, str(index)), ("Content-Type", "application/octet-stream")))
-
-
-@final
-class TreeRecovery:
-    """Completes the v2 tree of this member.
-
-    Args:
-        applies_v2: returns whether a member has a v2 tree, or None if it has not connected yet.
-        wall_clock: returns nanoseconds since 1970.
-    """
-
-    def __init__(
-        self,
-        propose: Propose,
-        timers: Timers,
-        v2: V2Server,
-        cluster: Cluster,
-        client: PeerRequests,
-        log: Logger,
-        *,
-        applies_v2: Callable[[int], bool | None],
-        wall_clock: Callable[[], int],
-    ) -> None:
-        self._propose: Final = propose
-        self._timers: Final = timers
-        self._v2: Final = v2
-        self._cluster: Final = cluster
-        self._client: Final = client
-        self._log: Final = log
-        self._applies_v2: Final = applies_v2
-        self._wall_clock: Final = wall_clock
-        self._headers: Final = ((_CLUSTER, hex_id(cluster.id)),)
         self._task: asyncio.Task[None] | None = None
         self.save_values: Callable[[V2Store, int], str] = lambda _tree, _changed_at: "none"
         """Saves the own values that another tree lacks, and returns where. Runs in a thread."""
         self.note_replaced: Callable[[], None] = lambda: None
         """Called when the tree was replaced by one that is not a later state of it."""
+
+    def install(self, http: HttpServer) -> None:
+        """Register the routes at the peer port."""
+        http.route("GET", STATE_PATH, self._send_state)
+        http.route("GET", TREE_PATH, self._send_tree)
 
     def start(self) -> None:
         """Complete the tree in the background, if it lacks writes. Later calls do nothing meanwhile."""
@@ -162,7 +106,7 @@ class TreeRecovery:
                     "requests for v2 keys are refused: this member has missed v2 writes, and no other member"
                     " has sent a complete v2 tree yet"
                 )
-            await pause(self._timers, V2_TREE_RETRY_SECONDS)
+            await pause(self._node.timers, V2_TREE_RETRY_SECONDS)
 
     async def _try(self) -> bool:
         """Ask the other members once. Returns whether the tree is complete now."""
@@ -191,13 +135,36 @@ class TreeRecovery:
 
     # --- the other members --------------------------------------------------------------------------------
 
+    def _send_state(self, request: HttpRequest) -> HttpResponse:
+        """Answer with the log index after which the tree lacks writes, or ``complete``."""
+        if request.header(CLUSTER_HEADER) != hex_id(self._cluster.id):
+            return error_response(412, OTHER_CLUSTER)
+        self._v2.hold_writes()
+        lacks = self._v2.store.lacks_after
+        return HttpResponse(200, _ALL_WRITES if lacks is None else b"%d" % lacks)
+
+    async def _send_tree(self, request: HttpRequest) -> HttpResponse:
+        if request.header(CLUSTER_HEADER) != hex_id(self._cluster.id):
+            return error_response(412, OTHER_CLUSTER)
+        if self._exporting:
+            return error_response(503, "another member copies the v2 tree")
+        self._exporting = True
+        try:
+            index, tree = await self._snapshots.v2_tree()
+        except (OSError, ValueError) as error:
+            self._log.warn("cannot export the v2 tree for another member", error=error)
+            return error_response(503, str(error))
+        finally:
+            self._exporting = False
+        return HttpResponse(200, tree, ((_INDEX, str(index)), ("Content-Type", "application/octet-stream")))
+
     async def _complete_up_to(self, member: MemberInfo) -> int:
         """Return the log index up to which a member's tree has all writes, or one of the constants above."""
         response = await self._get(
             member, STATE_PATH, limits.PEER_VERSION_SECONDS, limits.PEER_RESPONSE_BYTES
         )
         if response is None or response.status == 404:  # only members of Kvorum answer
-            return _NO_TREE if self._applies_v2(member.id) is False else _UNKNOWN
+            return _NO_TREE if self._peers.applies_v2(member.id) is False else _UNKNOWN
         if response.status == 200 and response.body == _ALL_WRITES:
             return _COMPLETE
         is_index = response.status == 200 and len(response.body) <= 20 and response.body.isdigit()
@@ -212,7 +179,7 @@ class TreeRecovery:
             index = int(response.header(_INDEX))
             if index < self._v2.store.changed_at:
                 return None
-            tree = await asyncio.to_thread(self._load, response.body)
+            tree = await asyncio.to_thread(lambda: V2Store(unpack_records(response.body), time.time_ns))
         except Exception as error:
             self._log.warn("invalid v2 tree", remote_peer_id=hex_id(member.id), error=repr(error))
             return None
@@ -233,20 +200,16 @@ class TreeRecovery:
         finally:
             transfer.cancel()
 
-    def _load(self, data: bytes) -> V2Store:
-        """Load a tree; runs in a thread."""
-        return V2Store(unpack_records(data), self._wall_clock)
-
     async def _get(
         self, member: MemberInfo, path: str, timeout_seconds: float, max_bytes: int
     ) -> PeerResponse | None:
         for url in member.peer_urls:
             try:
-                return await self._client.request(
+                return await self._peers.client.request(
                     "GET",
                     url,
                     path,
-                    headers=self._headers,
+                    headers=((CLUSTER_HEADER, hex_id(self._cluster.id)),),
                     timeout_seconds=timeout_seconds,
                     max_bytes=max_bytes,
                     is_transfer=path == TREE_PATH,
@@ -297,14 +260,11 @@ class TreeRecovery:
 
     async def between_entries(self, begin: Callable[[], Steps[None]]) -> bool:
         """Run steps that change the tree between two log entries. Returns whether it is complete then."""
-        applied: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-        def done(_: Result) -> None:
-            if not applied.done():
-                applied.set_result(None)
-
+        applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         try:
-            self._propose(request_numbers.RANGE, b"", done, LocalWork(begin))
+            self._node.proposer.propose(
+                request_numbers.RANGE, b"", partial(settle, applied), LocalWork(begin)
+            )
         except EtcdError:
             return False
         await applied

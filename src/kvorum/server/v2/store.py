@@ -15,6 +15,7 @@ until the members have compared their indexes (``server/v2/agreement.py``).
 import asyncio
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Final, Protocol, final
 
 from kvorum.base import limits
@@ -24,6 +25,7 @@ from kvorum.cluster.membership import Cluster
 from kvorum.cluster.v2 import V2Members, is_rebuilt
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, UNAVAILABLE, EtcdError
 from kvorum.runtime import garbage
+from kvorum.runtime.callbacks import settle
 from kvorum.runtime.memory import Pool
 from kvorum.server.integrity import WRONG_DATA
 from kvorum.server.proposer import Proposer
@@ -258,12 +260,7 @@ class V2Server:
             EtcdError: the cluster failed to apply it.
         """
         waiting: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-
-        def done(outcome: Outcome) -> None:
-            if not waiting.done():
-                waiting.set_result(outcome)
-
-        self.propose(request, done)
+        self.propose(request, partial(settle, waiting))
         outcome = await waiting
         if isinstance(outcome, V2Event):
             return outcome
@@ -335,10 +332,6 @@ class V2Server:
         """
         self.check_complete()
         return self.store.watch(path, recursive, stream, since)
-
-    def stats_json(self) -> bytes:
-        """Return the JSON of ``/v2/stats/store``, without the line end."""
-        return self.store.stats_json()
 
     def reload(self, tables: BackendTables, loaded: LoadedTree) -> None:
         """Take the tree of a snapshot that has replaced the backend's database (``V2Store.reload``).

@@ -1,6 +1,5 @@
 """Keeps a member's v2 tree complete and equal to the others', also if it does not serve the v2 API."""
 
-import time
 from pathlib import Path
 from typing import Final, final
 
@@ -9,7 +8,7 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.server.driver import Driver
 from kvorum.server.snapshots.transfer import SnapshotSource
 from kvorum.server.v2.agreement import TreeAgreement
-from kvorum.server.v2.recovery import TreeHandlers, TreeRecovery
+from kvorum.server.v2.recovery import TreeRecovery
 from kvorum.telemetry.logging import Logger
 
 
@@ -21,31 +20,13 @@ class TreeUpkeep:
         node = driver.node
         self._cluster: Final = node.cluster
         self._peers: Final = peers
-        self._handlers: Final = TreeHandlers(node.v2, node.cluster.id, snapshots.v2_tree, log)
-        self._recovery: Final = TreeRecovery(
-            node.proposer.propose,
-            node.timers,
-            node.v2,
-            node.cluster,
-            peers.client,
-            log,
-            applies_v2=peers.applies_v2,
-            wall_clock=time.time_ns,
-        )
-        self._agreement: Final = TreeAgreement(
-            node,
-            self._recovery,
-            peers.client,
-            folder,
-            log,
-            applies_v2=peers.applies_v2,
-            drop_log=driver.snapshots.drop_log,
-        )
+        self._recovery: Final = TreeRecovery(node, peers, snapshots, log)
+        self._agreement: Final = TreeAgreement(driver, self._recovery, peers, folder, log)
         node.v2.peer_without_v2 = self._peer_without_v2
         node.v2.lost_writes = self._recovery.start
 
     def start(self, http: HttpServer) -> None:
-        self._handlers.install(http)
+        self._recovery.install(http)
         self._recovery.start()
         self._agreement.start(http)
 

@@ -41,7 +41,10 @@ def parse_deep(text: str) -> Any:
         else:
             value, at = _SCALARS.raw_decode(text, at)
             opened, is_empty = "", False
-        _put(container, name, value)
+        if name is None:
+            container.append(value)
+        else:
+            container[name] = value
         if opened and not is_empty:
             name, at = _name(text, at) if opened == "{" else (None, at)
             stack.append((value, name))
@@ -59,13 +62,6 @@ def parse_deep(text: str) -> Any:
         container = stack.pop()[0]
         name, at = _name(text, at + 1) if isinstance(container, dict) else (None, at + 1)
         stack.append((container, name))
-
-
-def _put(container: Any, name: str | None, value: Any) -> None:
-    if name is None:
-        container.append(value)
-    else:
-        container[name] = value
 
 
 def _skip(text: str, at: int) -> int:

@@ -86,12 +86,13 @@ def save_json(view: View, *, members_only: bool = False) -> bytes:
     stats = Stats()
     state = dict(view.records(STATE_TABLE))
     index = stats.unpack(state.get(STATE_KEY, NOTHING_DONE))
-    parts = [',"WatcherHub":{"EventHistory":']
-    _write_history(history, parts)
-    parts.append(f'}},"CurrentIndex":{index},"Stats":{stats.to_json(0)},"CurrentVersion":{_VERSION}')
     lacks = unpack_log_index(state.get(LACKS_KEY))
-    parts.append("}" if lacks is None else f',"{_LACKS_AFTER}":{lacks}}}')
-    return b"".join((b'{"Root":', _tree_json(tree.root), "".join(parts).encode()))
+    rest = (
+        f',"WatcherHub":{{"EventHistory":{_history_json(history)}}},"CurrentIndex":{index},'
+        f'"Stats":{stats.to_json(0)},"CurrentVersion":{_VERSION}'
+    )
+    rest += "}" if lacks is None else f',"{_LACKS_AFTER}":{lacks}}}'
+    return b"".join((b'{"Root":', _tree_json(tree.root), rest.encode()))
 
 
 def check_size(size: int) -> None:
@@ -120,7 +121,6 @@ def _tree_json(root: TreeNode) -> bytearray:
 
 
 def _json_up_to_children(path: str, node: TreeNode) -> str:
-    """Return a node's JSON up to its children."""
     expires = format_time(node.expires) if node.expires else ZERO_TIME
     return (
         f'{{"Path":{lossless_json_string(path)},"CreatedIndex":{node.created_index},'
@@ -129,8 +129,8 @@ def _json_up_to_children(path: str, node: TreeNode) -> str:
     )
 
 
-def _write_history(history: list[V2Event], parts: list[str]) -> None:
-    """Append the JSON of the history as etcd's ring."""
+def _history_json(history: list[V2Event]) -> str:
+    """Return the history as etcd's ring."""
     capacity = limits.V2_HISTORY_EVENTS
     size = len(history)
     start = history[0].index if history else 0
@@ -140,7 +140,7 @@ def _write_history(history: list[V2Event], parts: list[str]) -> None:
         ring[(front + number) % capacity] = _event_json(event)
     last = history[-1].index if history else 0
     back = (front + size) % capacity
-    parts.append(
+    return (
         f'{{"Queue":{{"Events":[{",".join(ring)}],"Size":{size},"Front":{front},"Back":{back},'
         f'"Capacity":{capacity}}},"StartIndex":{start},"LastIndex":{last}}}'
     )
@@ -161,32 +161,6 @@ def lacks_after(data: bytes) -> int | None:
     return None if found is None else int(found[1])
 
 
-def recover_json(data: bytes, tables: BackendTables) -> None:
-    """Write the store in etcd's JSON into empty tables.
-
-    The history is read backwards from the store's index, up to the first gap.
-
-    Raises:
-        ValueError: the data is not a v2 store.
-    """
-    try:
-        state = parse(data.decode("utf-8", "replace"))
-        index = int(state["CurrentIndex"])
-        stats = Stats()
-        stats.fill(state.get("Stats") or {})
-        history = _read_history(state["WatcherHub"]["EventHistory"], index)
-        nodes = list(_read_tree(state["Root"]))
-    except (KeyError, TypeError, AttributeError, IndexError) as error:
-        raise ValueError(f"not a store of etcd's v2 API: {error!r}") from error
-    records = Records(tables)
-    for node in nodes:
-        records.put_node(node)
-    for event in history:
-        records.put_event(event)
-    records.put_state(index, stats)
-    records.put_lacks_after(lacks_after(data))
-
-
 class TreeError(Exception):
     """The data is not a v2 store in etcd's JSON."""
 
@@ -194,15 +168,29 @@ class TreeError(Exception):
 def load_v2(data: bytes, tables: BackendTables) -> None:
     """Write the v2 store of an etcd snapshot into empty tables. Snapshots of etcd 3.6 and later have none.
 
+    The history is read backwards from the store's index, up to the first gap.
+
     Raises:
         TreeError: the data is not a v2 store.
     """
     if not data:
         return
+    records, stats = Records(tables), Stats()
     try:
-        recover_json(data, tables)
+        state = parse(data.decode("utf-8", "replace"))
+        index = int(state["CurrentIndex"])
+        stats.fill(state.get("Stats") or {})
+        history = _read_history(state["WatcherHub"]["EventHistory"], index)
+        for node in list(_read_tree(state["Root"])):
+            records.put_node(node)
+        for event in history:
+            records.put_event(event)
+    except (KeyError, TypeError, AttributeError, IndexError) as error:
+        raise TreeError(f"not a store of etcd's v2 API: {error!r}") from error
     except ValueError as error:
         raise TreeError(str(error)) from error
+    records.put_state(index, stats)
+    records.put_lacks_after(lacks_after(data))
 
 
 # --- tables to another member ----------------------------------------------------------------------------

@@ -12,69 +12,41 @@ from kvorum.base.go_json import json_pieces, json_string
 KEY_NOT_FOUND: Final = 100
 TEST_FAILED: Final = 101
 NOT_FILE: Final = 102
-NO_MORE_PEER: Final = 103
 NOT_DIR: Final = 104
 NODE_EXIST: Final = 105
 KEY_IS_PRESERVED: Final = 106
 ROOT_READ_ONLY: Final = 107
 DIR_NOT_EMPTY: Final = 108
-EXISTING_PEER_ADDR: Final = 109
 UNAUTHORIZED: Final = 110
-VALUE_REQUIRED: Final = 200
 PREV_VALUE_REQUIRED: Final = 201
 TTL_NAN: Final = 202
 INDEX_NAN: Final = 203
-VALUE_OR_TTL_REQUIRED: Final = 204
-TIMEOUT_NAN: Final = 205
-NAME_REQUIRED: Final = 206
-INDEX_OR_VALUE_REQUIRED: Final = 207
-INDEX_VALUE_MUTEX: Final = 208
 INVALID_FIELD: Final = 209
 INVALID_FORM: Final = 210
 REFRESH_VALUE: Final = 211
 REFRESH_TTL_REQUIRED: Final = 212
 RAFT_INTERNAL: Final = 300
-LEADER_ELECT: Final = 301
-WATCHER_CLEARED: Final = 400
 EVENT_INDEX_CLEARED: Final = 401
-STANDBY_INTERNAL: Final = 402
-INVALID_ACTIVE_SIZE: Final = 403
-INVALID_REMOVE_DELAY: Final = 404
-CLIENT_INTERNAL: Final = 500
 
 MESSAGES: Final = {
     KEY_NOT_FOUND: "Key not found",
     TEST_FAILED: "Compare failed",
     NOT_FILE: "Not a file",
-    NO_MORE_PEER: "Reached the max number of peers in the cluster",
     NOT_DIR: "Not a directory",
     NODE_EXIST: "Key already exists",
     KEY_IS_PRESERVED: "The prefix of given key is a keyword in etcd",
     ROOT_READ_ONLY: "Root is read only",
     DIR_NOT_EMPTY: "Directory not empty",
-    EXISTING_PEER_ADDR: "Peer address has existed",
     UNAUTHORIZED: "The request requires user authentication",
-    VALUE_REQUIRED: "Value is Required in POST form",
     PREV_VALUE_REQUIRED: "PrevValue is Required in POST form",
     TTL_NAN: "The given TTL in POST form is not a number",
     INDEX_NAN: "The given index in POST form is not a number",
-    VALUE_OR_TTL_REQUIRED: "Value or TTL is required in POST form",
-    TIMEOUT_NAN: "The given timeout in POST form is not a number",
-    NAME_REQUIRED: "Name is required in POST form",
-    INDEX_OR_VALUE_REQUIRED: "Index or value is required",
-    INDEX_VALUE_MUTEX: "Index and value cannot both be specified",
     INVALID_FIELD: "Invalid field",
     INVALID_FORM: "Invalid POST form",
     REFRESH_VALUE: "Value provided on refresh",
     REFRESH_TTL_REQUIRED: "A TTL must be provided on refresh",
     RAFT_INTERNAL: "Raft Internal Error",
-    LEADER_ELECT: "During Leader Election",
-    WATCHER_CLEARED: "watcher is cleared due to etcd recovery",
     EVENT_INDEX_CLEARED: "The event in requested index is outdated and cleared",
-    STANDBY_INTERNAL: "Standby Internal Error",
-    INVALID_ACTIVE_SIZE: "Invalid active size",
-    INVALID_REMOVE_DELAY: "Standby remove delay",
-    CLIENT_INTERNAL: "Client Internal Error",
 }
 
 STATUSES: Final = {
@@ -85,7 +57,6 @@ STATUSES: Final = {
     TEST_FAILED: 412,
     NODE_EXIST: 412,
     RAFT_INTERNAL: 500,
-    LEADER_ELECT: 500,
 }
 """HTTP statuses. All other errors have 400."""
 
@@ -121,7 +92,6 @@ class V2Error(Exception):
         return ("".join(self.in_pieces(trim)) + end).encode()
 
     def in_pieces(self, trim: str = "") -> Iterator[str]:
-        """Yield the text of ``to_json`` in pieces."""
         yield f'{{"errorCode":{self.code},"message":{json_string(self.message)}'
         cause = self.cause.removeprefix(trim)
         if cause:

@@ -128,11 +128,9 @@ class NodeView:
         yield after.removeprefix('""')
 
     def opening(self, trim: str) -> str:
-        """Return a directory's JSON up to its nodes."""
         return "{" + "".join([member + "," for member in self._members_before(trim)]) + '"nodes":['
 
     def closing(self) -> str:
-        """Return a directory's JSON after its nodes."""
         return "]" + "".join(["," + member for member in self._members_after()]) + "}"
 
     def _members_before(self, trim: str, quote: Callable[[str], str] = json_string) -> list[str]:
@@ -152,7 +150,6 @@ class NodeView:
         return members
 
     def _members_after(self) -> list[str]:
-        """Return the fields after ``nodes``."""
         members: list[str] = []
         if self.modified_index:
             members.append(f'"modifiedIndex":{self.modified_index}')
@@ -202,7 +199,6 @@ class V2Event:
         return self.action in _WRITING
 
     def in_pieces(self, trim: str = "") -> Iterator[str]:
-        """Yield the text of ``to_json`` in pieces."""
         yield f'{{"action":"{self.action}","node":'
         yield from self.node.in_pieces(trim)
         if self.prev_node is not None:

@@ -41,12 +41,10 @@ class EventHistory:
 
     @property
     def start_index(self) -> int:
-        """The index of the oldest event, or 0."""
         return self.events[0].index if self.events else 0
 
     @property
     def last_index(self) -> int:
-        """The index of the newest event, or 0."""
         return self.events[-1].index if self.events else 0
 
     def add(self, event: V2Event) -> list[V2Event]:
@@ -104,7 +102,6 @@ def _not_hidden(key: str, events: Iterable[V2Event]) -> Iterator[V2Event]:
 
 
 def _concerns(event: V2Event, key: str, recursive: bool) -> bool:
-    """Return whether a watcher of ``key`` gets the event."""
     changed = event.node.key
     if changed == key or (recursive and changed.startswith(key if key.endswith("/") else key + "/")):
         return True
@@ -166,7 +163,6 @@ class V2Watcher:
             self.size_bytes += _bytes_of(event)
 
     def take(self) -> V2Event | None:
-        """Return and remove the next event, or return None."""
         if not self.events:
             return None
         event = self.events.popleft()
@@ -244,7 +240,6 @@ class WatcherHub:
         return watcher
 
     def remove(self, watcher: V2Watcher) -> None:
-        """Remove and close a watcher, if it exists."""
         watcher.closed = True
         at_key = self._watchers.get(watcher.key)
         if at_key is not None and watcher in at_key:

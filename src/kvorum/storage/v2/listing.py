@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Iterator
 from heapq import merge
 from itertools import chain, islice
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.steps import Steps
@@ -20,6 +20,7 @@ from kvorum.storage.v2.errors import RAFT_INTERNAL, V2Error
 from kvorum.storage.v2.event import LONG_VALUE, NodeView
 from kvorum.storage.v2.node import TreeNode
 from kvorum.storage.v2.paths import clean, join
+lazy from kvorum.storage.v2.store import V2Store
 
 STEP_NODES: Final = 500
 """Nodes in one step, which takes a millisecond."""
@@ -33,25 +34,7 @@ TOO_LARGE: Final = "the listing is too large; list a part of the directory"
 """The cause of the error for JSON above V2_TREE_BYTES. Only members of etcd can write such a tree."""
 
 
-class Tree(Protocol):
-    """The parts of the store that a listing needs."""
-
-    @property
-    def index(self) -> int:
-        """The store's index. It increases with every change."""
-
-    @property
-    def listings(self) -> dict[Listing, None]:
-        """The running listings."""
-
-    def find(self, path: str) -> TreeNode:
-        """Return the node at a clean path. Raises V2Error."""
-
-    def read(self, path: str, recursive: bool) -> tuple[TreeNode, int]:
-        """Return the node at a path, and the time for TTLs. Counts as a read."""
-
-
-def is_long(tree: Tree, path: str, recursive: bool) -> bool:
+def is_long(tree: V2Store, path: str, recursive: bool) -> bool:
     """Return whether a read returns more than one step."""
     try:
         waiting = [tree.find(clean(path))]
@@ -73,7 +56,7 @@ def is_long(tree: Tree, path: str, recursive: bool) -> bool:
 
 
 def list_in_steps(
-    tree: Tree, path: str, recursive: bool, ordered: bool, trim: str
+    tree: V2Store, path: str, recursive: bool, ordered: bool, trim: str
 ) -> Steps[tuple[deque[bytes], int]]:
     """Return the JSON of a directory's listing in pieces, as ``NodeView.to_json``, and the store's index.
 

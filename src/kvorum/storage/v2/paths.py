@@ -20,14 +20,7 @@ def clean(path: str) -> str:
     """Return an absolute path without empty, ``.`` and ``..`` parts (Go ``path.Clean``)."""
     if path[:1] == "/" and "//" not in path and "/." not in path and (path[-1] != "/" or len(path) == 1):
         return path
-    parts: list[str] = []
-    for part in path.split("/"):
-        if part == "..":
-            if parts:
-                parts.pop()
-        elif part and part != ".":
-            parts.append(part)
-    return "/" + "/".join(parts)
+    return posixpath.normpath("/" + path.lstrip("/"))
 
 
 def join(parent: str, name: str) -> str:

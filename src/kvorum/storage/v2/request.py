@@ -142,22 +142,18 @@ def _text_field(tag: bytes, text: str) -> bytes:
 _METHOD_FIELDS: Final = {method: _text_field(b"\x12", method) for method in ("PUT", "POST", "DELETE")}
 
 
-def _unsigned(value: int) -> int:
-    return value
-
-
 _FIELDS: Final[dict[int, tuple[str, int, Callable[[int], object]]]] = {
-    1: ("id", _VARINT, _unsigned),
-    2: ("method", _DELIMITED, _unsigned),
-    3: ("path", _DELIMITED, _unsigned),
-    4: ("val", _DELIMITED, _unsigned),
+    1: ("id", _VARINT, int),
+    2: ("method", _DELIMITED, int),
+    3: ("path", _DELIMITED, int),
+    4: ("val", _DELIMITED, int),
     5: ("dir", _VARINT, bool),
-    6: ("prev_value", _DELIMITED, _unsigned),
-    7: ("prev_index", _VARINT, _unsigned),
+    6: ("prev_value", _DELIMITED, int),
+    7: ("prev_index", _VARINT, int),
     8: ("prev_exist", _VARINT, bool),
     9: ("expiration", _VARINT, int64),
     10: ("wait", _VARINT, bool),
-    11: ("since", _VARINT, _unsigned),
+    11: ("since", _VARINT, int),
     12: ("recursive", _VARINT, bool),
     13: ("sorted", _VARINT, bool),
     14: ("quorum", _VARINT, bool),

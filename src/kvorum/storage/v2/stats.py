@@ -94,6 +94,5 @@ class Stats:
         return {labels: total for labels, total in totals.items() if total}
 
     def to_json(self, watchers: int) -> str:
-        """Return etcd's JSON."""
         counts = "".join([f'"{name}":{count},' for name, count in zip(NAMES, self.counts, strict=True)])
         return f'{{{counts}"watchers":{watchers}}}'

@@ -16,7 +16,7 @@ A failed operation changes only counters. As in etcd, some failures are counted 
 counted twice. Source: etcd 3.4.23 ``v2store/store.go``.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection
 from itertools import repeat
 from typing import Final, final
 
@@ -51,6 +51,7 @@ V2_EXPIRIES_PER_ENTRY = 500
 It is not final, so that tests can change it in compiled code."""
 
 NAMESPACES: Final = ("/0", "/1")
+_READ_ONLY: Final = frozenset(("/", *NAMESPACES))
 _EARLIEST_EXPIRY: Final = 946_684_800 * NANOSECONDS
 """1 January 2000. An earlier expiry is ignored (etcd ``minExpireTime``)."""
 _USERS: Final = "/2/"
@@ -73,7 +74,6 @@ class V2Store:
     Args:
         tables: the backend's tables. Their content is loaded.
         now: returns nanoseconds since 1970, for the ``ttl`` in events.
-        namespaces: the top directories, which can't be changed.
         log_index: returns the index of the log entry that is being applied, or was applied last.
 
     Paths are cleaned where necessary. Times (``expires``, ``cutoff``) are in nanoseconds since 1970;
@@ -88,7 +88,6 @@ class V2Store:
         "_log_index",
         "_next_id",
         "_now",
-        "_read_only",
         "_records",
         "_root",
         "_ttl",
@@ -107,14 +106,12 @@ class V2Store:
         self,
         tables: BackendTables,
         now: Callable[[], int],
-        namespaces: Sequence[str] = NAMESPACES,
         log_index: Callable[[], int] = lambda: 0,
         long_keys: Pool | None = None,
     ) -> None:
         self._now: Final = now
         self._log_index: Final = log_index
         self._records = Records(tables)
-        self._read_only: Final = frozenset(("/", *namespaces))
         self.hub: Final = WatcherHub(long_keys)
         self.stats: Final = Stats()
         self.listings: Final[dict[Listing, None]] = {}
@@ -133,7 +130,7 @@ class V2Store:
         self._next_id = 1
         self._root = new_root()
         self._ttl = TtlQueue()
-        self.hub.history = self._take(LoadedTree(tables, namespaces))
+        self.hub.history = self._take(LoadedTree(tables))
 
     # --- reads -------------------------------------------------------------------------------------------
 
@@ -221,7 +218,6 @@ class V2Store:
         return self._next_id
 
     def stats_json(self) -> bytes:
-        """Return the counters as etcd's JSON."""
         return self.stats.to_json(self.hub.count).encode()
 
     # --- changes -----------------------------------------------------------------------------------------
@@ -278,7 +274,7 @@ class V2Store:
                 RAFT_INTERNAL: a directory, with ``only_files``.
         """
         path = clean(path)
-        if path in self._read_only:
+        if path in _READ_ONLY:
             self._count(counters.UPDATE_SUCCESS)  # as etcd does
             raise V2Error(ROOT_READ_ONLY, "/", self.index)
         node = self._find_or_count(path, counters.UPDATE_FAIL)
@@ -307,7 +303,7 @@ class V2Store:
             V2Error: TEST_FAILED, KEY_NOT_FOUND, NOT_FILE, NOT_DIR, ROOT_READ_ONLY.
         """
         path = clean(path)
-        if path in self._read_only:
+        if path in _READ_ONLY:
             self._count(counters.COMPARE_AND_SWAP_SUCCESS)  # as etcd does
             raise V2Error(ROOT_READ_ONLY, "/", self.index)
         node = self._find_or_count(path, counters.COMPARE_AND_SWAP_FAIL)
@@ -330,7 +326,7 @@ class V2Store:
     def delete_in_steps(self, path: str, is_dir: bool, recursive: bool) -> Steps[V2Event]:
         """Run ``delete`` in steps. Between them the store may be read, but not changed or committed."""
         path = clean(path)
-        if path in self._read_only:
+        if path in _READ_ONLY:
             self._count(counters.DELETE_SUCCESS)  # as etcd does
             raise V2Error(ROOT_READ_ONLY, "/", self.index)
         node = self._find_or_count(path, counters.DELETE_FAIL)
@@ -402,7 +398,7 @@ class V2Store:
     ) -> V2Event:
         """Add a node to the tree, with missing parent directories. Raises before it changes anything."""
         path = clean(path)
-        if path in self._read_only:
+        if path in _READ_ONLY:
             raise V2Error(ROOT_READ_ONLY, "/", self.index)
         above, _, name = path.rpartition("/")
         directory = self._directory_at(above, replace)
@@ -477,7 +473,6 @@ class V2Store:
         return node_id
 
     def _write(self, action: str, path: str, old: TreeNode, value: str, expires: int) -> V2Event:
-        """Change an existing node."""
         now = self._now() if expires or old.expires else 0
         self.index += 1
         directory = self._parent_of(path)
@@ -582,13 +577,11 @@ class V2Store:
         self.changed_at = self._log_index()
 
     def declare_incomplete(self) -> None:
-        """Note that this tree may lack any write."""
         self.lacks_after = 0
         self._records.put_lacks_after(0)
         self.hub.close_watchers()
 
     def declare_complete(self) -> None:
-        """Note that no member has writes that this tree lacks."""
         self.lacks_after = None
         self._records.put_lacks_after(None)
 
@@ -646,7 +639,6 @@ class V2Store:
         return loaded.history
 
     def check_invariants(self) -> None:
-        """Raise AssertionError if an invariant of the class is violated."""
         nodes = self._root.subtree()[1:]
         for parent in (self._root, *nodes):
             for name, node in (parent.children or {}).items():
@@ -689,12 +681,10 @@ class LoadedTree:
     Missing namespaces are created, and events that exceed the history's bounds are deleted.
     """
 
-    __slots__ = ("history", "json_bytes", "next_id", "root", "ttl")
-
-    def __init__(self, tables: BackendTables, namespaces: Sequence[str] = NAMESPACES) -> None:
+    def __init__(self, tables: BackendTables) -> None:
         records = Records(tables)
         tree = StoredTree(records.nodes())
-        for node in tree.add_missing(namespaces):
+        for node in tree.add_missing(NAMESPACES):
             records.put_node(node)
         self.root = tree.root
         self.next_id = tree.next_id

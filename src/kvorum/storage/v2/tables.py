@@ -81,7 +81,6 @@ class Records:
         """The ID of the node that was stored last."""
 
     def put_state(self, index: int, stats: Stats) -> None:
-        """Store the index and the counts."""
         self._state.put(STATE_KEY, stats.pack(index), True)
 
     def load_state(self, stats: Stats) -> int:
@@ -96,7 +95,6 @@ class Records:
             self._state.put(LACKS_KEY, pack_log_index(index))
 
     def load_lacks_after(self) -> int | None:
-        """Return what ``put_lacks_after`` stored."""
         return unpack_log_index(self._state.get(LACKS_KEY))
 
     def put_node(self, node: TreeNode) -> None:
@@ -118,7 +116,6 @@ class Records:
         self._node.delete(_NODE_KEY.pack(node.id))
 
     def nodes(self) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the keys and records of all nodes, for a ``StoredTree``."""
         return self._node.iterate()
 
     def put_event(self, event: V2Event) -> None:
@@ -151,7 +148,6 @@ def pack_log_index(index: int) -> bytes:
 
 
 def unpack_log_index(record: bytes | None) -> int | None:
-    """Return the log index in a record, or None without one."""
     return None if record is None else int.from_bytes(record, "big")
 
 
@@ -162,8 +158,6 @@ class StoredTree:
     Raises:
         AssertionError: the records are not a tree.
     """
-
-    __slots__ = ("_directories", "_paths", "nodes", "root")
 
     def __init__(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         self.root: Final = new_root()
@@ -183,11 +177,9 @@ class StoredTree:
 
     @property
     def next_id(self) -> int:
-        """The ID for a new node."""
         return self.nodes[-1].id + 1 if self.nodes else 1
 
     def path_of(self, node: TreeNode) -> str:
-        """Return the path of a node below the root."""
         above = self._paths.get(node.parent_id)
         if above is None:
             names, directory = [], node
@@ -288,7 +280,6 @@ def client_node_checksums(records: Iterable[tuple[bytes, bytes]]) -> Iterator[by
 
 
 def has_client_nodes(records: Iterable[tuple[bytes, bytes]]) -> bool:
-    """Return whether clients have stored keys, users or roles."""
     return any(client_node_checksums(records))
 
 

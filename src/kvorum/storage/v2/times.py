@@ -50,7 +50,6 @@ def parse_time(text: str) -> int:
 
 
 def _date(days: int) -> tuple[int, int, int]:
-    """Return year, month and day of a number of days after 1 January 1970."""
     era, day_of_era = divmod(days + _DAYS_TO_1970, _DAYS_IN_ERA)
     year_of_era = (day_of_era - day_of_era // 1460 + day_of_era // 36_524 - day_of_era // 146_096) // 365
     day_of_year = day_of_era - (365 * year_of_era + year_of_era // 4 - year_of_era // 100)
@@ -61,7 +60,6 @@ def _date(days: int) -> tuple[int, int, int]:
 
 
 def _days(year: int, month: int, day: int) -> int:
-    """Return the number of days from 1 January 1970 to a date."""
     year -= month <= 2
     era, year_of_era = divmod(year, 400)
     day_of_year = (153 * (month - 3 if month > 2 else month + 9) + 2) // 5 + day - 1

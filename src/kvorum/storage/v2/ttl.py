@@ -48,7 +48,6 @@ class TtlQueue:
         self._key_of[node.id] = key
 
     def discard(self, node: TreeNode) -> None:
-        """Remove a node, if it is in the queue."""
         key = self._key_of.pop(node.id, None)
         if key is not None:
             self._keys.remove(key)
