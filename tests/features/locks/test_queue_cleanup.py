@@ -8,7 +8,6 @@ import pytest
 
 from kvorum.api.gate import Gate
 from kvorum.base import limits
-from kvorum.features.locks.feature import local_client
 from kvorum.features.locks.local_client import CreatedKey, LocalClient
 from kvorum.features.locks.queues import Queues
 from tests.support.client import Client, op_put
@@ -31,7 +30,7 @@ def client(inside: Inside) -> Iterator[Client]:
 
 def queues_of(inside: Inside) -> Queues:
     return Queues(
-        local_client(
+        LocalClient(
             inside.node,
             Gate(
                 inside.node.auth,

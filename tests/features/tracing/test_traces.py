@@ -4,7 +4,7 @@ import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from queue import Queue
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 import grpc
 import pytest
@@ -17,8 +17,10 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from opentelemetry.sdk.trace import TracerProvider
 
 from kvorum.client import Client
-from kvorum.features.tracing.traces import TRACE_TEXT_CHARACTERS, open_traces
+from kvorum.config.settings import Config
+from kvorum.features.tracing.feature import TRACE_TEXT_CHARACTERS, install
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime.services import Services
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import refusal_of_malformed_put
@@ -192,4 +194,4 @@ def test_a_malformed_request_is_answered_and_traced(start_member: StartMember, c
 def test_missing_packages_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.trace", None)
     with pytest.raises(ImportError, match=r'needs more packages: pip install "\.\[tracing\]"'):
-        open_traces("localhost:4317", "etcd", "", 0.0)
+        install(cast(Config, None), cast(Services, None))  # it fails before it looks at them

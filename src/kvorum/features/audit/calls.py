@@ -62,7 +62,6 @@ class AuditLog(Interceptor):
         return _KvChange(self, name) if path in PATHS else _Change(self, name)
 
     def for_route(self, path: str) -> Interceptor | None:
-        """Return the interceptor for a route that can change something."""
         route = path.rstrip("/")
         return AuditedRoute(self.file, self.callers, route) if route in ROUTES else None
 

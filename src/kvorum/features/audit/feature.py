@@ -54,7 +54,6 @@ class Audit:
         services.add("audit log", stop=self._stop)
 
     def install(self, host: Host) -> AuditLog:
-        """Return the interceptor."""
         file, node = self._file, host.node
         interceptor = AuditLog(file, host.calls.callers, host.calls.requests, node.lessor)
         node.leases.observe_expiry = interceptor.expiry

@@ -66,11 +66,6 @@ class AuditFile:
         if self._characters > _BATCH_CHARACTERS:
             self._flush()
 
-    def lose(self, count: int, reason: str) -> None:
-        """Count lines that do not reach the thread."""
-        self._dropped += count
-        self._warn(reason)
-
     def written(self) -> threading.Event:
         """Return an event that is set when the thread has handled all lines so far."""
         self._flush()
@@ -95,7 +90,8 @@ class AuditFile:
             return
         batch = ("}\n".join(lines) + "}\n").encode()
         if self._queued_bytes - self._done_bytes + len(batch) > AUDIT_QUEUE_BYTES:
-            self.lose(len(lines), "the disk is too slow")
+            self._dropped += len(lines)
+            self._warn("the disk is too slow")
         else:
             self._queued_bytes += len(batch)
             self._batches.put(batch)

@@ -93,7 +93,6 @@ def keys_field(objects: Iterable[str], count: int) -> str:
 
 
 def one_key(operation: str, key: bytes, end: bytes = b"", deleted: int = -1) -> str:
-    """Return the field ``keys`` with one key or range."""
     plain = None if end or deleted >= 0 else _plain_text(key)
     if plain is not None:  # most lines are of this kind, so it is made in one step
         return f',"keys":[{{"op":"{operation}","key":"{plain}"}}]'

@@ -9,14 +9,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from kvorum.base.key_range import queue_key
-from kvorum.features.audit.lines import (
-    DELETE,
-    PUT,
-    READ,
-    lease_field,
-    one_key,
-    text_field,
-)
+from kvorum.features.audit.lines import DELETE, PUT, READ, lease_field, one_key, text_field
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
 from kvorum.proto import v3lock_pb2 as lock
@@ -135,5 +128,4 @@ READING_PACKAGES: Final = ("/kvorumpb.", "/grpc.")
 
 
 def call_name(path: str) -> str:
-    """Return the name of a method in the lines, such as ``KV/Put``."""
     return path.rpartition(".")[2]

@@ -19,7 +19,6 @@ from kvorum.runtime.helpers.child import end_with_member
 
 
 def main() -> None:
-    """Serve until the member ends this process."""
     parser = argparse.ArgumentParser()
     parser.add_argument("descriptor", type=int, help="the listening socket")
     parser.add_argument("member", help="the member's socket, in a temporary folder")

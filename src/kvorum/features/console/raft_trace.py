@@ -8,10 +8,11 @@ The tracer never waits, and its faults end only the streams.
 """
 
 from collections.abc import Sequence
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.features.console.raft_views import election_key, log_key, message_view, state_view
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto.inspect_pb2 import TraceRaftResponse
 from kvorum.raft import types
 from kvorum.raft.rawnode import RawNode
@@ -39,16 +40,6 @@ _NEVER_SKIPPED: Final = frozenset((
 ))  # fmt: skip
 
 
-class TraceReader(Protocol):
-    """A stream to a client (``net/grpc/stream_call.py``)."""
-
-    def write_nowait(self, message: bytes) -> bool:
-        """Send a message. Returns False if the buffer is full."""
-
-    def close(self, code: int, message: str) -> None:
-        """End the stream with a status."""
-
-
 @final
 class RaftTracer:
     """The trace of one member. Invariant: ``_is_attached`` ⇔ a timer for ``_flush`` runs."""
@@ -58,7 +49,7 @@ class RaftTracer:
         self._loop: Final = loop
         self._timers: Final = timers
         self._log: Final = log
-        self._readers: Final[dict[TraceReader, None]] = {}
+        self._readers: Final[dict[StreamCall, None]] = {}
         self._is_attached = False
         self._election_key: object = None
         self._log_key: object = None
@@ -66,7 +57,7 @@ class RaftTracer:
         self._sample_left = BURST_MESSAGES
         self._begin_interval()
 
-    def add(self, reader: TraceReader) -> None:
+    def add(self, reader: StreamCall) -> None:
         """Send the trace to a reader. Raises EtcdError if there are too many."""
         if len(self._readers) >= MAX_STREAMS:
             raise EtcdError(RESOURCE_EXHAUSTED, "too many traces of Raft are open")
@@ -77,7 +68,7 @@ class RaftTracer:
         self._readers[reader] = None
         self._log_key = None  # the reader needs a state
 
-    def remove(self, reader: TraceReader) -> None:
+    def remove(self, reader: StreamCall) -> None:
         self._readers.pop(reader, None)
 
     def observe(self, messages: Sequence[Message]) -> None:
@@ -153,6 +144,6 @@ class RaftTracer:
             if not reader.write_nowait(encoded):
                 self._end(reader, RESOURCE_EXHAUSTED, "the client reads the trace too slowly")
 
-    def _end(self, reader: TraceReader, code: int, message: str) -> None:
+    def _end(self, reader: StreamCall, code: int, message: str) -> None:
         self.remove(reader)
         reader.close(code, message)

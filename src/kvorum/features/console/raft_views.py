@@ -67,7 +67,6 @@ def _newest_terms(log: RaftLog) -> dict[int, int]:
 
 
 def message_view(message: Message) -> RaftMessage:
-    """Return a message without its entries, snapshot and context."""
     return RaftMessage(
         type=MESSAGE_NAMES[message.type],
         to=message.to,

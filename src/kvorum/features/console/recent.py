@@ -52,7 +52,6 @@ class RecentPast:
         self._stopped = True
 
     def samples(self, run: int, after_ms: int) -> bytes:
-        """Return the SamplesResponse for the fields of a request."""
         fields = [field for uptime_ms, field in self._samples if uptime_ms > after_ms or run != self._run]
         rest = SamplesResponse(run=self._run, uptime_ms=self._uptime_ms())
         return b"".join((*fields, rest.SerializeToString()))
@@ -72,7 +71,6 @@ class RecentPast:
 
 
 def take_sample(node: Node, fsyncs: Histogram, calls: RpcCounters) -> Sample:
-    """Return the metrics that the console draws."""
     durations = node.times.requests.by_labels.items()
 
     def started(*methods: str) -> int:

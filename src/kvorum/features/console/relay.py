@@ -125,9 +125,8 @@ class MemberConsole:
         if not (visit := _VISIT.match(request)) or b"text/html" not in request:
             return b""
         origin = f"https://{visit[1].decode()}"
-        command = _command(
-            "ADVERTISED_URL" if self._has_http_ports else origin
-        )  # a stranger learns no address
+        # A stranger learns no address.
+        command = _command("ADVERTISED_URL" if self._has_http_ports else origin)
         return _ADVICE.format(command=command, endpoint=origin, root=ROOT).encode()
 
     def _is_served(self, request: HttpRequest) -> bool:
@@ -211,7 +210,6 @@ class _ConsoleProcess:
             return self._url
 
     def stop(self) -> None:
-        """Kill the process, if it runs."""
         if self._task is not None and self._url is not None:
             self._url = None
             self._task.cancel()

@@ -49,7 +49,6 @@ def prepare(server: GrpcServer, path: str, metadata: Metadata) -> Request:
 
 @lru_cache(maxsize=256)
 def _status_of(block: bytes) -> tuple[int, str]:
-    """Return the code and the text in a header block of the server."""
     fields = {field.name: field.value for field in HeaderDecoder(MAX_HEADER_LIST_BYTES).decode(block) or ()}
     return int(fields["grpc-status"]), unquote(fields.get("grpc-message", ""))
 
@@ -152,9 +151,7 @@ class DirectConnection(CallConnection):
         """Do nothing: answers are passed on at once."""
 
     def handler_failed(self, call: UnaryCall | StreamCall, error: Exception) -> None:
-        """Log an unexpected exception of a handler."""
         self._server.logger.error("handler failed", exc_info=error, extra={"method": call.method})
 
     def extra_info(self, name: str) -> Any:
-        """Return the client's address."""
         return self._client_info(name) if name in CLIENT_FACTS else None

@@ -21,6 +21,5 @@ def install(host: Host) -> None:
             error_response(400, _CERTIFICATE_IGNORED) if auth.store.enabled and common_name(request) else None
         )
 
-    JsonGateway(host.ports.grpc, refuse_named_certificate, host.config.max_request_bytes).install(
-        host.ports.http
-    )
+    gateway = JsonGateway(host.ports.grpc, refuse_named_certificate, host.config.max_request_bytes)
+    gateway.install(host.ports.http)

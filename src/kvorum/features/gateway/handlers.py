@@ -97,10 +97,6 @@ _RESERVED: Final = frozenset(
 """Fields of the protocol, which a client cannot set as metadata."""
 
 
-def _bad_request(error: JsonError) -> HttpResponse:
-    return error_response(errors.INVALID_ARGUMENT, f"proto: {error}")
-
-
 _TIMEOUT: Final = re.compile(r"([+-]?[0-9]{1,19})([HMSmun])")
 _UNIT_NANOSECONDS: Final = {
     "n": 1, "u": 10**3, "m": 10**6, "S": 10**9, "M": 60 * 10**9, "H": 3600 * 10**9,
@@ -203,7 +199,6 @@ class JsonGateway:
             http.router.add_alias(prefix, PREFIX)
 
     def _openapi(self, _: HttpRequest) -> HttpResponse:
-        """Return the description of the gateway, which is made for the first request."""
         if self._document is None:
             self._document = HttpResponse(200, openapi.document(self._methods), (APPLICATION_JSON,))
         return self._document
@@ -235,7 +230,7 @@ class JsonGateway:
             message = parse(kind, first_value(request.body)).SerializeToString()
             prepared = self._prepare(path, _metadata(request))
         except JsonError as error:
-            return _bad_request(error)
+            return error_response(errors.INVALID_ARGUMENT, f"proto: {error}")
         except StatusError as refusal:
             return error_response(refusal.code, refusal.message)
         request.free_content()

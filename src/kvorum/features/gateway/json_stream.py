@@ -150,17 +150,14 @@ class JsonStream(ClientCall):
     assembled = message
 
     def reset_status(self, code: int) -> End:
-        """Return the status that etcd's gateway reports."""
         is_large = code == frames.ENHANCE_YOUR_CALM
         return End(errors.RESOURCE_EXHAUSTED, TOO_LARGE) if is_large else End(errors.UNAVAILABLE, STOPPED)
 
     def sent(self) -> None:
-        """Wake the sender."""
         if self._on_sent is not None:
             settle(self._on_sent, None)
 
     def ended(self, end: End) -> None:
-        """Record the status."""
         self.sent()
         self._status = end.code, STOPPED if end.unprocessed else end.message
         settle(self._changed, None)

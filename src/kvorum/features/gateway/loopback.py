@@ -108,7 +108,6 @@ class LoopbackConnection(asyncio.Transport):
     # --- what the server's protocol uses ----------------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Take frames from the server."""
         if not self._incoming:
             self.loop.call_soon(self._receive)
         self._incoming.append(bytes(data))
@@ -133,7 +132,6 @@ class LoopbackConnection(asyncio.Transport):
         return False
 
     def close(self) -> None:
-        """End the connection and its calls."""
         if not self._closed:
             self._closed = True
             self.loop.call_soon(self._lost)

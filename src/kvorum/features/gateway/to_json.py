@@ -33,10 +33,7 @@ _BASE64_STEP_BYTES: Final = 3 * 32 * 1024
 """Bytes of a long value that are written at once. Only a multiple of three needs no padding."""
 _VARINT: Final = 0
 _DELIMITED: Final = 2
-_AS_TEXT: Final = (
-    FieldDescriptor.TYPE_INT64,
-    FieldDescriptor.TYPE_UINT64,
-)
+_AS_TEXT: Final = (FieldDescriptor.TYPE_INT64, FieldDescriptor.TYPE_UINT64)
 _PARSED_TOGETHER: Final = (KeyValue.DESCRIPTOR, Event.DESCRIPTOR)
 _HEAD_BYTES: Final = 11
 """The longest tag and length of such a message."""
@@ -64,7 +61,6 @@ def take(pieces: list[bytes]) -> bytes:
 
 
 def write_small(kind: Descriptor, data: bytes) -> bytes:
-    """Return the JSON of a serialized message of at most STEP_BYTES."""
     try:
         return _write_parsed(kind, data)
     except DecodeError:

@@ -15,20 +15,20 @@ from typing import Final, final
 from weakref import WeakValueDictionary
 
 from kvorum import errors
-from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
-from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.service import Methods, Responder, only_request, parse, parse_streamed
+from kvorum.api.v3.blocking_calls import without_code
+from kvorum.api.v3.service import Methods, only_request, parse, parse_streamed
+from kvorum.api.v3.shared import V3Api
 from kvorum.api.v3.stepped_response import SteppedResponse
 from kvorum.base.key_range import queue_key
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError, known_error
 from kvorum.features.locks.election_observer import UNSURE, VACANT, KeptValues, Leadership, Subscription
 from kvorum.features.locks.limits import ELECTION_OBSERVER_QUEUE_BYTES
-from kvorum.features.locks.local_client import created_at, get, put
+from kvorum.features.locks.local_client import created_at, delete, get, put
 from kvorum.features.locks.queues import QueueEntry, Queues
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
-from kvorum.proto.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
+from kvorum.proto.rpc_pb2 import TxnRequest
 from kvorum.proto.v3election_pb2 import (
     CampaignRequest,
     CampaignResponse,
@@ -39,7 +39,6 @@ from kvorum.proto.v3election_pb2 import (
 )
 from kvorum.proto.wire import delimited, varint
 from kvorum.runtime.tasks import checkpoint, lanes
-from kvorum.server.reads.reader import Reader
 from kvorum.state.apply.range import key_of, mod_revision_of
 
 ERR_MISSING_LEADER_KEY: Final = known_error(errors.UNKNOWN, '"leader" field must be provided')
@@ -58,13 +57,10 @@ class _Leader:
 
 
 @final
-@dataclass(kw_only=True, eq=False)
+@dataclass(eq=False)
 class ElectionService:
-    responder: Responder
-    reader: Reader
+    v3: V3Api
     queues: Queues
-    blocking_calls: BlockingCalls
-    streams: LongLivedStreams
     kept: KeptValues
     _unsent: WeakValueDictionary[tuple[bytes, int], _Leader] = field(default_factory=WeakValueDictionary)
     """The leaders that Observe calls have read and not yet sent, by key and revision."""
@@ -76,9 +72,6 @@ class ElectionService:
         server.unary("/v3electionpb.Election/Resign", self.resign)
         server.stream("/v3electionpb.Election/Observe", self.observe, "server_stream")
 
-    def _header(self, revision: int) -> bytes:
-        return self.responder.header(revision)
-
     # --- campaigns --------------------------------------------------------------------------------------
 
     def campaign(self, call: UnaryCall, body: bytes) -> None:
@@ -86,7 +79,7 @@ class ElectionService:
         request = parse(CampaignRequest, body)
         entry = QueueEntry(self.queues)
         name_bytes = len(request.name)
-        self.blocking_calls.start(call, self._campaign(call, request, entry), entry, name_bytes=name_bytes)
+        self.v3.blocking_calls.start(call, self._campaign(call, request, entry), entry, name_bytes=name_bytes)
 
     async def _campaign(self, call: UnaryCall, request: CampaignRequest, entry: QueueEntry) -> bytes:
         name = request.name
@@ -101,35 +94,25 @@ class ElectionService:
         if own is None:
             raise ERR_NOT_LEADER
         leader = LeaderKey(name=name, key=own[0], rev=own[1], lease=lease)
-        return self._header(revision) + CampaignResponse(leader=leader).SerializeToString()
+        return self.v3.responder.header(revision) + CampaignResponse(leader=leader).SerializeToString()
 
     def proclaim(self, call: UnaryCall, body: bytes) -> None:
-        """Change the value of the client's leadership."""
         request = parse(ProclaimRequest, body)
         if not request.HasField("leader"):
             raise ERR_MISSING_LEADER_KEY
         name_bytes = len(request.leader.name)
-        self.blocking_calls.start(call, self._answer_proclaim(call, request), name_bytes=name_bytes)
+        self.v3.blocking_calls.start(call, self._proclaim(call, request), name_bytes=name_bytes)
 
-    async def _answer_proclaim(self, call: UnaryCall, request: ProclaimRequest) -> bytes:
-        leader = request.leader
-        size = len(leader.key) + len(request.value)
-        lease = await self.queues.client.session(call, leader.lease, size)
-        return self._header(await self._proclaim(call, leader.key, leader.rev, request.value, lease))
-
-    async def _proclaim(
-        self, call: UnaryCall, key: bytes, create_revision: int, value: bytes, lease: int
-    ) -> int:
-        """Put a value if the key still has this create revision. Returns the new revision.
-
-        Raises:
-            EtcdError: ERR_NOT_LEADER, or as KV.Txn.
-        """
-        request = TxnRequest(compare=[created_at(key, create_revision)], success=[put(key, value, lease)])
-        revision, response = await self.queues.client.txn(call, request)
+    async def _proclaim(self, call: UnaryCall, request: ProclaimRequest) -> bytes:
+        client, leader = self.queues.client, request.leader
+        lease = await client.session(call, leader.lease, len(leader.key) + len(request.value))
+        change = TxnRequest(
+            compare=[created_at(leader.key, leader.rev)], success=[put(leader.key, request.value, lease)]
+        )
+        revision, response = await client.txn(call, change)
         if not response.succeeded:
             raise ERR_NOT_LEADER
-        return revision
+        return self.v3.responder.header(revision)
 
     def resign(self, call: UnaryCall, body: bytes) -> None:
         """Give up the client's leadership or candidacy. Succeeds also if the client has neither."""
@@ -137,18 +120,13 @@ class ElectionService:
         if not request.HasField("leader"):
             raise ERR_MISSING_LEADER_KEY
         name_bytes = len(request.leader.name)
-        self.blocking_calls.start(call, self._resign(call, request.leader), name_bytes=name_bytes)
+        self.v3.blocking_calls.start(call, self._resign(call, request.leader), name_bytes=name_bytes)
 
     async def _resign(self, call: UnaryCall, leader: LeaderKey) -> bytes:
         await self.queues.client.session(call, leader.lease, len(leader.key))
-        revision, _ = await self.queues.client.txn(
-            call,
-            TxnRequest(
-                compare=[created_at(leader.key, leader.rev)],
-                success=[RequestOp(request_delete_range=DeleteRangeRequest(key=leader.key))],
-            ),
-        )
-        return self._header(revision)
+        change = TxnRequest(compare=[created_at(leader.key, leader.rev)], success=[delete(leader.key)])
+        revision, _ = await self.queues.client.txn(call, change)
+        return self.v3.responder.header(revision)
 
     # --- queries ----------------------------------------------------------------------------------------
 
@@ -161,10 +139,10 @@ class ElectionService:
                 call.fail(errors.UNKNOWN, error.message)
             else:
                 begin = partial(self._leader_steps, call, prefix)
-                reads = self.reader.long_reads
-                SteppedResponse(call, begin, self.responder.reply_in_pieces, reads, len(prefix)).start()
+                reads = self.queues.client.reader.long_reads
+                SteppedResponse(call, begin, self.v3.responder.reply_in_pieces, reads, len(prefix)).start()
 
-        self.reader.linearizable.wait(answer, len(prefix))
+        self.queues.client.reader.linearizable.wait(answer, len(prefix))
 
     def _leader_steps(self, call: UnaryCall, prefix: bytes) -> Steps[tuple[int, list[bytes]]]:
         try:
@@ -184,7 +162,7 @@ class ElectionService:
         body = await only_request(call)
         prefix = parse_streamed(LeaderRequest, body).name + b"/"
         del body  # thousands of calls may wait, and each may have a long name
-        with self.streams.track(call), self.blocking_calls.track(call, len(prefix)):
+        with self.v3.streams.track(call), self.v3.blocking_calls.track(call, len(prefix)):
             woken = asyncio.Event()
             leadership = Leadership(
                 partial(lanes().events.wake, call.connection, woken.set),
@@ -253,7 +231,7 @@ class ElectionService:
         while led := leadership.take():
             revision, kv = led
             # All observers share the value, which may be long.
-            head = self._header(revision) + _KV_TAG + varint(len(kv))
+            head = self.v3.responder.header(revision) + _KV_TAG + varint(len(kv))
             while not call.write_pieces(head, [kv]):
                 if self.kept.pool.is_full:
                     raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
@@ -266,5 +244,4 @@ class ElectionService:
 
 
 def _nomination(key: bytes, value: bytes, lease: int) -> TxnRequest:
-    """Return the transaction that creates the key of a campaign."""
     return TxnRequest(compare=[created_at(key, 0)], success=[put(key, value, lease)], failure=[get(key)])

@@ -170,7 +170,6 @@ class Leadership:
         return len(self._queue)
 
     def take(self) -> LeaderValue | None:
-        """Return the next value to send, or None if the queue is empty."""
         if not self._queue:
             self._taken = None
             return None
@@ -201,17 +200,14 @@ class Subscription:
         self._observer: KeyObserver | None = None
 
     def observe_election(self) -> None:
-        """Pass the changes of all keys of the election."""
         self.close()
         self._observer = self._observers.observe_prefix(self._prefix, self._changed)
 
     def observe_leader(self, key: bytes) -> None:
-        """Pass the changes of the leader's key."""
         self.close()
         self._observer = self._observers.observe_key(key, self._changed)
 
     def close(self) -> None:
-        """Pass no further changes."""
         if self._observer is not None:
             self._observers.remove(self._observer)
             self._observer = None

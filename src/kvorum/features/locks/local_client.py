@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from copy import copy
-from dataclasses import dataclass
 from functools import partial
 from typing import Final, final
 
@@ -32,13 +31,10 @@ from kvorum.proto.rpc_pb2 import (
     TxnResponse,
 )
 from kvorum.runtime.callbacks import settle
-from kvorum.runtime.memory import Pool, long_bytes
+from kvorum.runtime.memory import long_bytes
 from kvorum.runtime.scheduler import scheduler_of
-from kvorum.server.key_observers import KeyObservers
-from kvorum.server.leases.keeper import Leases
+from kvorum.server.node import Node
 from kvorum.server.proposals import Done
-from kvorum.server.proposer import Proposer, Quota
-from kvorum.server.reads.reader import Reader
 from kvorum.state import request_numbers
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.alarms import LEASE_COST_BYTES
@@ -66,10 +62,6 @@ type CreatedKey = tuple[bytes, int]
 """A key, and its create revision."""
 
 
-def _ignore(_result: Result) -> None:
-    """Ignore the result of a proposal."""
-
-
 def _without_other_value(result: Result, own: bytes) -> Result:
     """Shorten a found value that differs from ``own``. No pool counts it while its call waits for a turn."""
     response = TxnResponse.FromString(joined([result.body, *result.rest]))
@@ -80,21 +72,21 @@ def _without_other_value(result: Result, own: bytes) -> Result:
 
 
 @final
-@dataclass(kw_only=True, eq=False)
 class LocalClient:
     """Sends requests to this member with the permissions of the call that it works for."""
 
-    gate: Gate
-    proposer: Proposer
-    quota: Quota
-    reader: Reader
-    leases: Leases
-    key_observers: KeyObservers
-    long_requests: Pool
-    max_txn_ops: int
+    def __init__(self, node: Node, gate: Gate, max_txn_ops: int) -> None:
+        self.gate: Final = gate
+        self.proposer: Final = node.proposer
+        self.quota: Final = node.quota
+        self.reader: Final = node.reader
+        self.leases: Final = node.leases
+        self.key_observers: Final = node.key_observers
+        self.long_requests: Final = node.memory.long_requests
+        self.max_txn_ops: Final = max_txn_ops
 
     async def txn(
-        self, call: UnaryCall, request: TxnRequest, succeeded: Done = _ignore
+        self, call: UnaryCall, request: TxnRequest, succeeded: Done = lambda _: None
     ) -> tuple[int, TxnResponse]:
         """Run a transaction that may write. Returns the revision for the header, and the response.
 
@@ -180,9 +172,7 @@ class LocalClient:
 
         It needs no permission of the client, whose token may have expired during a wait.
         """
-        request = TxnRequest(
-            compare=conditions, success=[RequestOp(request_delete_range=DeleteRangeRequest(key=key))]
-        )
+        request = TxnRequest(compare=conditions, success=[delete(key)])
 
         def applied(result: Result) -> None:
             scheduler_of(self.reader.timers).requests.wake(self, partial(done, result))
@@ -246,7 +236,7 @@ class LocalClient:
         self, call: UnaryCall | StreamCall | None, prefix: bytes
     ) -> Steps[tuple[int, bytes | None]]:
         """Run ``first_created`` in steps, so that other requests are answered meanwhile."""
-        return self._read_first(call, first_created(prefix))
+        return self._read_first(call, _by_creation(prefix, RangeRequest.ASCEND))
 
     def _read_first(
         self, call: UnaryCall | StreamCall | None, request: RangeOp
@@ -273,14 +263,7 @@ class LocalClient:
         Raises:
             EtcdError: as a serializable KV.Range.
         """
-        request = RangeOp(
-            key=prefix,
-            range_end=prefix_end(prefix) or b"\0",
-            sort_order=RangeRequest.DESCEND,
-            sort_target=RangeRequest.CREATE,
-            limit=1,
-            max_create_revision=create_revision - 1,
-        )
+        request = _by_creation(prefix, RangeRequest.DESCEND, create_revision - 1)
         revision, serialized = await self.reader.long_reads.finish(
             call.connection, lambda: self._read_first(call, request)
         )
@@ -313,7 +296,6 @@ class LocalClient:
 
 
 def put_at(key: bytes, revision: int) -> Compare:
-    """Return the condition that a key was put last at a revision."""
     return Compare(key=key, target=Compare.MOD, mod_revision=revision)
 
 
@@ -322,22 +304,25 @@ def created_at(key: bytes, revision: int) -> Compare:
     return Compare(key=key, target=Compare.CREATE, create_revision=revision)
 
 
-def first_created(prefix: bytes) -> RangeOp:
-    """Return the request for the oldest key with a prefix."""
+def _by_creation(prefix: bytes, order: int, max_create_revision: int = 0) -> RangeOp:
+    """Return the request for the oldest or the newest key with a prefix."""
     return RangeOp(
         key=prefix,
         range_end=prefix_end(prefix) or b"\0",
-        sort_order=RangeRequest.ASCEND,
+        sort_order=order,
         sort_target=RangeRequest.CREATE,
         limit=1,
+        max_create_revision=max_create_revision,
     )
 
 
 def put(key: bytes, value: bytes, lease: int) -> RequestOp:
-    """Return a put with a lease, as an operation of a transaction."""
     return RequestOp(request_put=PutRequest(key=key, value=value, lease=lease))
 
 
 def get(key: bytes, *, keys_only: bool = False) -> RequestOp:
-    """Return a get, as an operation of a transaction."""
     return RequestOp(request_range=RangeRequest(key=key, keys_only=keys_only))
+
+
+def delete(key: bytes) -> RequestOp:
+    return RequestOp(request_delete_range=DeleteRangeRequest(key=key))

@@ -16,8 +16,9 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import errors
-from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
-from kvorum.api.v3.service import Methods, Responder, Writes, parse
+from kvorum.api.v3.blocking_calls import without_code
+from kvorum.api.v3.service import Methods, parse
+from kvorum.api.v3.shared import V3Api
 from kvorum.base.key_range import queue_key
 from kvorum.errors import EtcdError, known_error
 from kvorum.features.locks.local_client import created_at, get, put
@@ -32,12 +33,10 @@ ERR_SESSION_EXPIRED: Final = known_error(errors.UNKNOWN, "mutex: session is expi
 
 
 @final
-@dataclass(kw_only=True, eq=False)
+@dataclass(eq=False)
 class LockService:
-    responder: Responder
-    writes: Writes
+    v3: V3Api
     queues: Queues
-    blocking_calls: BlockingCalls
 
     def install(self, server: Methods) -> None:
         server.unary("/v3lockpb.Lock/Lock", self.lock)
@@ -48,7 +47,7 @@ class LockService:
         request = parse(LockRequest, body)
         entry = QueueEntry(self.queues)
         name_bytes = len(request.name)
-        self.blocking_calls.start(call, self._lock(call, request, entry), entry, name_bytes=name_bytes)
+        self.v3.blocking_calls.start(call, self._lock(call, request, entry), entry, name_bytes=name_bytes)
 
     async def _lock(self, call: UnaryCall, request: LockRequest, entry: QueueEntry) -> bytes:
         client = self.queues.client
@@ -58,7 +57,7 @@ class LockService:
         revision, own = await entry.wait(call)
         if own is None:
             raise ERR_SESSION_EXPIRED
-        return self.responder.header(revision) + LockResponse(key=own[0]).SerializeToString()
+        return self.v3.responder.header(revision) + LockResponse(key=own[0]).SerializeToString()
 
     def unlock(self, call: UnaryCall, body: bytes) -> None:
         """Delete the key that a Lock call returned."""
@@ -67,7 +66,7 @@ class LockService:
             raise without_code(errors.ERR_EMPTY_KEY())
         request = DeleteRangeRequest(key=key)
         try:
-            self.writes.propose(call, request_numbers.DELETE_RANGE, request, partial(self._unlocked, call))
+            self.v3.writes.propose(call, request_numbers.DELETE_RANGE, request, partial(self._unlocked, call))
         except EtcdError as refused:
             raise without_code(refused) from None
 
@@ -75,7 +74,7 @@ class LockService:
         if result.error is not None:
             call.fail(errors.UNKNOWN, result.error.message)
         else:
-            self.responder.reply(call, result.revision or self.responder.revision, b"")
+            self.v3.responder.reply(call, result.revision or self.v3.responder.revision, b"")
 
 
 def _creation(key: bytes, lease: int) -> TxnRequest:

@@ -64,7 +64,6 @@ class _Place:
 
     @property
     def created(self) -> CreatedKey:
-        """The key, and its create revision."""
         return self.key, self.create_revision
 
 
@@ -220,7 +219,6 @@ class Queues:
                 await asyncio.sleep(0)
 
     def _is_before(self, other: CreatedKey, place: _Place) -> bool:
-        """Return whether another key is before a key in its queue."""
         is_older = other[1] < place.create_revision and other[0].startswith(_prefix_of(place.key))
         return is_older and self.client.exists(*other)
 
@@ -324,7 +322,6 @@ class QueueEntry:
 
 
 def _prefix_of(key: bytes) -> bytes:
-    """Return the prefix of all keys in the queue of a key."""
     return key[: key.rindex(b"/") + 1]
 
 
