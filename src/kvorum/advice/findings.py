@@ -34,7 +34,6 @@ class Finding(NamedTuple):
 
     @property
     def is_urgent(self) -> bool:
-        """Whether an operator must act."""
         return self.level == "action"
 
     @property
@@ -44,6 +43,5 @@ class Finding(NamedTuple):
         return "".join(next(named, ()))
 
     def as_json(self) -> dict[str, Any]:
-        """Return the fields that ``doctor`` and the console publish."""
         public = ("level", "check", "member", "summary", "evidence", "advice", "commands")
         return dict(zip(public, self, strict=False)) | {"symptoms": [one.as_json() for one in self.symptoms]}

@@ -17,7 +17,6 @@ def encodable(text: str) -> str:
 
 
 def problem_messages(problems: Iterable[Finding], now: float, *, is_root: bool) -> list[pb.CurrentProblem]:
-    """Return a member's problems, with their causes only for root."""
     return [
         pb.CurrentProblem(
             kind=one.kind,
@@ -33,7 +32,6 @@ def problem_messages(problems: Iterable[Finding], now: float, *, is_root: bool) 
 
 
 def conclusion_message(found: Finding, *, is_root: bool) -> pb.Conclusion:
-    """Return what a member concludes, with the cause only for root."""
     return pb.Conclusion(
         kind=found.kind,
         member=encodable(found.member),
@@ -44,7 +42,6 @@ def conclusion_message(found: Finding, *, is_root: bool) -> pb.Conclusion:
 
 
 def wait_message(found: Finding) -> pb.Wait | None:
-    """Return the data of a finding, if it is a wait."""
     remedies = (
         pb.Remedy(kind=one.kind.name, names=map(encodable, one.names), option=encodable(one.option))
         for one in found.remedies

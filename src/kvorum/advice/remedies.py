@@ -335,7 +335,6 @@ class RemedyKind(Enum):
 
     @property
     def says_loss(self) -> bool:
-        """Whether its words say what it loses."""
         return bool(self.value.procedure or self.value.loses)
 
 
@@ -350,7 +349,6 @@ class Remedy(NamedTuple):
 
     @property
     def text(self) -> str:
-        """Its words."""
         row, names, option = self.kind.value, ", ".join(self.names), self.option
         procedure = _PROCEDURES.get(option if row.procedure == NEW_ID else row.procedure)
         fallback = f"force-new-cluster from {option}" if option else "restore-backup"
@@ -363,5 +361,4 @@ class Remedy(NamedTuple):
 
 
 def words_of(remedies: Iterable[Remedy]) -> str:
-    """Return remedies as the advice that an operator reads."""
     return " ".join(one.text for one in remedies)

@@ -1,13 +1,12 @@
 """Asks all members for the newest matching lines of their audit logs."""
 
-import asyncio
 import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple, final
 
 from kvorum.client import AsyncClient, EtcdError
-from kvorum.diagnosis.inspect import NeedsKvorumError, ask
-from kvorum.diagnosis.members import LocatedMember, problem_of, with_unlisted
+from kvorum.diagnosis.inspect import ask
+from kvorum.diagnosis.members import LocatedMember, ask_each
 from kvorum.errors import INVALID_ARGUMENT, PERMISSION_DENIED, UNAUTHENTICATED
 from kvorum.proto.audit_pb2 import AuditSearchRequest, AuditSearchResponse
 
@@ -45,12 +44,17 @@ async def search(
     request = AuditSearchRequest(
         key=key, prefix=prefix, limit=limit, since_ms=since_ms, only_deletions=only_deletions
     )
-    located = with_unlisted(located)
-    answers = await asyncio.gather(*(_ask(client, one, request) for one in located))
     lines: list[dict[str, Any]] = []
     members = []
-    for one, answer in zip(located, answers, strict=True):
-        name = one.member.name or f"{one.member.id:x}"
+
+    async def ask_one(endpoint: str) -> AuditSearchResponse | str:
+        answer = await ask(client, endpoint, "Audit/Search", request, AuditSearchResponse)
+        return answer if answer.enabled else "it runs without --audit-log"
+
+    def is_refusal(error: EtcdError) -> bool:
+        return error.code in (PERMISSION_DENIED, UNAUTHENTICATED, INVALID_ARGUMENT)
+
+    for name, answer in await ask_each(located, ask_one, is_refusal, "it is etcd, and has no audit log"):
         if isinstance(answer, str):
             members.append(MemberAudit(name, False, answer))
         else:
@@ -58,22 +62,6 @@ async def search(
             lines += ({**json.loads(line), "logged_by": name} for line in answer.lines)
     lines.sort(key=lambda line: line["time"], reverse=True)
     return AuditTrail(lines[:limit], members, len(lines) >= limit)
-
-
-async def _ask(
-    client: AsyncClient, one: LocatedMember, request: AuditSearchRequest
-) -> AuditSearchResponse | str:
-    if not one.endpoint:
-        return one.problem
-    try:
-        answer = await ask(client, one.endpoint, "Audit/Search", request, AuditSearchResponse)
-    except NeedsKvorumError:
-        return "it is etcd, and has no audit log"
-    except EtcdError as error:
-        if error.code in (PERMISSION_DENIED, UNAUTHENTICATED, INVALID_ARGUMENT):
-            raise
-        return problem_of(error)
-    return answer if answer.enabled else "it runs without --audit-log"
 
 
 def _gaps(answer: AuditSearchResponse) -> str:

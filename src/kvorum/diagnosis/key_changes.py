@@ -71,11 +71,9 @@ class Difference(NamedTuple):
 
     @property
     def request_bytes(self) -> int:
-        """What the change takes of a request."""
         return len(self.value) + sum(2 * len(key) + OPERATION_BYTES for key in self.seen)
 
     def is_done(self, store: dict[bytes, KeyValue]) -> bool:
-        """Return whether the keys are as they shall be."""
         present = store.get(self.key)
         if present is None or self.kind == DELETE:
             return present is None and self.kind == DELETE
@@ -95,7 +93,6 @@ def difference(wanted: KeyValue | None, present: KeyValue | None) -> Difference 
 
 
 def is_too_large(error: EtcdError) -> bool:
-    """Return whether a member or gRPC has refused a request for its size."""
     return isinstance(error, RequestTooLargeError) or "larger than max" in error.message
 
 

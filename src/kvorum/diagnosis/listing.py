@@ -93,7 +93,6 @@ class Level(NamedTuple):
             start = after
 
     async def has_one_child(self, row: LevelRow) -> bool:
-        """Return whether all keys of a branch are in one further branch."""
         first = await self._read(prefix(row.key), 1)
         child = branch_of(first[0].key, len(row.key), self.separator) if first else None
         return child is not None and (await self._read(prefix(child), 1)).total == first.total
@@ -140,7 +139,6 @@ class Level(NamedTuple):
 
 
 def _earlier(end: bytes, other: bytes) -> bytes:
-    """Return the earlier of two ends of ranges."""
     return min({end, other} - {NO_END}, default=NO_END)
 
 

@@ -3,13 +3,14 @@
 import asyncio
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, Self, final
 
 from kvorum.client import AsyncClient, EtcdError, ListedMember, Status
 from kvorum.client.address import Address, parse_address
 from kvorum.diagnosis import limits
+from kvorum.diagnosis.inspect import NeedsKvorumError
 from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY
 from kvorum.proto import rpc_pb2 as pb
 
@@ -149,19 +150,34 @@ def listed_in(response: pb.MemberListResponse) -> list[ListedMember]:
     ]
 
 
-def with_unlisted(located: Sequence[LocatedMember]) -> list[LocatedMember]:
-    """Return the members, and one more with a problem if only learners have answered.
+async def ask_each[R](
+    located: Sequence[LocatedMember],
+    ask: Callable[[str], Awaitable[R | str]],
+    is_refusal: Callable[[EtcdError], bool],
+    of_etcd: str,
+) -> list[tuple[str, R | str]]:
+    """Return each member's name with its answer, or with the reason why it has none. Raises a refusal.
 
-    So an answer that is gathered from all members says that it lacks those that are unknown.
+    If only learners have answered, a last item says that the other members are unknown.
     """
-    if not located or any(one.member.peer_urls for one in located):
-        return list(located)
-    others = ListedMember(0, "(others)", (), (), is_learner=False)
-    return [*located, LocatedMember(others, problem=_UNLISTED)]
+
+    async def answer_of(one: LocatedMember) -> R | str:
+        try:
+            return await ask(one.endpoint) if one.endpoint else one.problem
+        except NeedsKvorumError:
+            return of_etcd
+        except EtcdError as error:
+            if is_refusal(error):
+                raise
+            return problem_of(error)
+
+    names = [one.member.name or f"{one.member.id:x}" for one in located]
+    answers = list(zip(names, await asyncio.gather(*map(answer_of, located)), strict=True))
+    is_listed = not located or any(one.member.peer_urls for one in located)
+    return answers if is_listed else [*answers, ("(others)", _UNLISTED)]
 
 
 async def _ask(client: AsyncClient, endpoint: str) -> Status | str:
-    """Return the status of the member at an endpoint, or the text of the error."""
     try:
         return await client.maintenance.status(endpoint)
     except EtcdError as error:
@@ -169,7 +185,6 @@ async def _ask(client: AsyncClient, endpoint: str) -> Status | str:
 
 
 def problem_of(error: EtcdError) -> str:
-    """Return the text for the failure of a call to one member."""
     before, is_silent, details = error.message.partition("no member responds")
     if is_silent and _TLS_ERROR.search(details):
         return Failure(
@@ -179,7 +194,6 @@ def problem_of(error: EtcdError) -> str:
 
 
 def is_barred(problem: str) -> bool:
-    """Return whether the console's own settings cause a problem, so that the member may be healthy."""
     return isinstance(problem, Failure) and problem.is_barred
 
 
@@ -194,7 +208,6 @@ def without_advice(problem: str) -> str:
 
 
 def is_displaced(problem: str) -> bool:
-    """Return whether another member responds at a member's address."""
     return isinstance(problem, Failure) and problem.is_displaced
 
 
@@ -252,7 +265,6 @@ def leader_of(located: Iterable[LocatedMember]) -> int:
 
 
 def is_corrupt(statuses: Iterable[Status]) -> bool:
-    """Return whether any status has the alarm CORRUPT."""
     return any(kind == "CORRUPT" for _, kind in alarms_of(statuses))
 
 

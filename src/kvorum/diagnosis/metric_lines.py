@@ -48,7 +48,6 @@ class MetricLines:
         )
 
     def timings(self, name: str, methods: Collection[str] = ()) -> Timings:
-        """Return the sum of a metric's histograms."""
         within = defaultdict(float, {math.inf: 0.0})
         for labels, value in self._select(f"{name}_bucket", methods):
             if bound := _BOUND.search(labels):
@@ -56,19 +55,16 @@ class MetricLines:
         return Timings(dict(within), self.total(f"{name}_sum", methods))
 
     def active_peers(self) -> frozenset[int]:
-        """Return the IDs of the members to which this one is connected."""
         found = (
             _REMOTE.search(labels) for labels, value in self._lines["etcd_network_active_peers"] if value
         )
         return frozenset(int(remote[1], 16) for remote in found if remote)
 
     def member_id(self) -> int:
-        """Return the ID of the member, or 0 if the metrics lack it."""
         found = (_SERVER_ID.search(labels) for labels, _ in self._lines["etcd_server_id"])
         return next((int(one[1], 16) for one in found if one), 0)
 
     def has_problem(self, kind: str) -> bool:
-        """Return whether the member reports a problem of this kind."""
         return (f'kind="{kind}"', 1.0) in self._lines["kvorum_problem"]
 
     def _select(self, name: str, methods: Collection[str]) -> Iterator[tuple[str, float]]:

@@ -30,7 +30,6 @@ class OtherData(NamedTuple):
 
 
 def in_vitals(vitals: VitalsResponse) -> list[OtherData]:
-    """Return what a member of Kvorum has reported."""
     return [OtherData(one.kind, one.records, one.size_bytes) for one in vitals.other_data]
 
 

@@ -130,7 +130,6 @@ class _Probes:
 
     @property
     def has_caught_up(self) -> bool:
-        """Whether all events up to ``last`` have arrived."""
         return not self.rounds_left or (self._trusts_progress and self._progress >= self._last)
 
     async def receive(self, response: pb.WatchResponse) -> None:

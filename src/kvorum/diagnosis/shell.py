@@ -40,11 +40,9 @@ class Shell:
         return " ".join([*before, shlex.join([program, *after, *words])])
 
     def only(self, endpoints: Sequence[str]) -> Shell:
-        """Return the same flags with these endpoints in place of the caller's."""
         return replace(self, flags={**self.flags, "endpoints": ",".join(endpoints)})
 
     def flags_for(self, endpoint: str = "") -> dict[str, str]:
-        """Return the flags that a command needs for these endpoints, or for the caller's."""
         endpoints = (endpoint or self.flags.get("endpoints", "")).split(",")
         flags = {"endpoints": "", **self.flags}
         flags["endpoints"] = ",".join(self.public.get(one, one) for one in endpoints)

@@ -1,13 +1,12 @@
 """Why was that slow? The recent slow requests of all members, with the time of each step."""
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple, final
 
 from kvorum.client import AsyncClient, EtcdError
 from kvorum.diagnosis import inspect, limits
-from kvorum.diagnosis.members import LocatedMember, problem_of, with_unlisted
+from kvorum.diagnosis.members import LocatedMember, ask_each
 from kvorum.errors import PERMISSION_DENIED, UNAUTHENTICATED
 from kvorum.proto import timing_pb2 as pb
 
@@ -87,26 +86,22 @@ def grouped(requests: Sequence[SlowRequest]) -> list[SlowGroup]:
 async def slow_requests(client: AsyncClient, located: Sequence[LocatedMember]) -> SlowRequests:
     """Ask all members. Raises EtcdError if the user is not root."""
     quick = client.with_timeout(limits.STATUS_SECONDS)
-    answers = await asyncio.gather(*(_ask(quick, one) for one in with_unlisted(located)))
-    requests = [request for _, found in answers for request in found]
-    requests.sort(key=lambda request: -request.time_ms)
-    return SlowRequests(requests, [member for member, _ in answers])
 
+    async def ask(endpoint: str) -> pb.SlowResponse | str:
+        return await inspect.ask(quick, endpoint, "Timing/Slow", pb.SlowRequest(), pb.SlowResponse)
 
-async def _ask(client: AsyncClient, located: LocatedMember) -> tuple[AskedMember, list[SlowRequest]]:
-    name = located.member.name or f"{located.member.id:x}"
-    if not located.endpoint:
-        return AskedMember(name, problem=located.problem), []
-    try:
-        answer = await inspect.ask(client, located.endpoint, "Timing/Slow", pb.SlowRequest(), pb.SlowResponse)
-    except inspect.NeedsKvorumError:
-        return AskedMember(name, problem="it is etcd, which lists no slow requests"), []
-    except EtcdError as error:
-        if error.code in (PERMISSION_DENIED, UNAUTHENTICATED):
-            raise
-        return AskedMember(name, problem=problem_of(error)), []
-    requests = [_request(name, call) for call in answer.calls if call.steps]
-    return AskedMember(name, answer.total, answer.threshold_seconds), requests
+    def is_refusal(error: EtcdError) -> bool:
+        return error.code in (PERMISSION_DENIED, UNAUTHENTICATED)
+
+    found = SlowRequests([], [])
+    for name, answer in await ask_each(located, ask, is_refusal, "it is etcd, which lists no slow requests"):
+        if isinstance(answer, str):
+            found.members.append(AskedMember(name, problem=answer))
+        else:
+            found.members.append(AskedMember(name, answer.total, answer.threshold_seconds))
+            found.requests.extend(_request(name, call) for call in answer.calls if call.steps)
+    found.requests.sort(key=lambda request: -request.time_ms)
+    return found
 
 
 def _request(member: str, call: pb.SlowCall) -> SlowRequest:

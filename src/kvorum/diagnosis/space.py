@@ -15,7 +15,7 @@ from operator import add, attrgetter
 from typing import Final, NamedTuple, final
 
 from kvorum.base.key_range import prefix_end
-from kvorum.client import AsyncClient, CompactedError, KeyRange, KeyValues
+from kvorum.client import AsyncClient, CompactedError, KeyRange
 from kvorum.client.errors import error_of
 from kvorum.diagnosis import inspect, limits
 from kvorum.diagnosis.listing import branch_of
@@ -51,7 +51,6 @@ class Usage:
 
     @property
     def total_bytes(self) -> int:
-        """The current values with the history."""
         return self.current_bytes + self.history_bytes
 
     def add(self, sizes: Sizes, start: int, stop: int) -> None:
@@ -117,11 +116,8 @@ async def _from_values(client: AsyncClient, keys: KeyRange) -> AsyncGenerator[Si
     async with aclosing(scan(client, keys)) as slices:
         async for found in slices:
             names, versions = [kv.key for kv in found], [kv.version for kv in found]
-            yield Sizes(names, _stored_bytes(found), [0] * len(found), versions, has_history=False)
-
-
-def _stored_bytes(found: KeyValues) -> list[int]:
-    return [KeyValue(**kv._asdict()).ByteSize() for kv in found]
+            stored = [KeyValue(**kv._asdict()).ByteSize() for kv in found]
+            yield Sizes(names, stored, [0] * len(found), versions, has_history=False)
 
 
 def end_of_branch(keys: list[bytes], start: int, stop: int, branch: bytes) -> int:

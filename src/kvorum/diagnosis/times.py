@@ -148,10 +148,7 @@ async def _candidates_of(
         return Candidates(0, last, f"a member's clock shows only {time_text(present.time_ms)}"), last
     reason, end = "a clock was wrong" if last > first else "", present.revision
     if last < end and (following := await span_of(last + 1)).earliest_ms <= time_ms:
-        last, reason = (
-            last + 1,
-            reason or (TOO_CLOSE if following.time_ms else _BEHIND),
-        )
+        last, reason = last + 1, reason or (TOO_CLOSE if following.time_ms else _BEHIND)
         while last < end:  # find the last revision that may have been made by then
             middle = (last + end + 1) // 2
             last, end = (last, middle - 1) if (await span_of(middle)).earliest_ms > time_ms else (middle, end)

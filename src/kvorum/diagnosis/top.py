@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum.client import AsyncClient, AuthenticationError, EtcdError, PermissionDeniedError
 from kvorum.diagnosis import inspect, limits
-from kvorum.diagnosis.members import LocatedMember, problem_of, with_unlisted
+from kvorum.diagnosis.members import LocatedMember, ask_each
 from kvorum.proto import load_pb2 as pb
 
 COLUMNS: Final = ("client", "address", "method", "prefix")
@@ -57,41 +57,30 @@ class Reports(NamedTuple):
 
     @property
     def seconds(self) -> float:
-        """The longest time that a member's counts cover."""
         return max((answer.seconds for _, answer in self.answers), default=0.0)
 
 
 async def ask_members(client: AsyncClient, located: Sequence[LocatedMember]) -> Reports:
     """Return what all members have counted. Raises EtcdError if the user lacks the role root."""
-    located = with_unlisted(located)
-    found = await asyncio.gather(*(_ask(client, one) for one in located), return_exceptions=True)
-    reports = Reports([], [])
-    for one, answer in zip(located, found, strict=True):
-        name = one.member.name or f"{one.member.id:x}"
-        if isinstance(answer, BaseException):
-            raise answer
-        if isinstance(answer, str):
-            reports.problems.append((name, answer))
-        else:
-            reports.answers.append((name, answer))
-    return reports
 
+    async def ask(endpoint: str) -> pb.TopResponse | str:
+        answers = inspect.stream(client, endpoint, "Load/Top", pb.TopRequest(), pb.TopResponse)
+        try:
+            async with asyncio.timeout(limits.TOP_SECONDS), aclosing(answers):
+                return await anext(answers, "it has sent no response")
+        except EtcdError:
+            raise  # A DeadlineExceededError is a TimeoutError too, and has a message of its own.
+        except TimeoutError:
+            return "it does not respond in time"
 
-async def _ask(client: AsyncClient, member: LocatedMember) -> pb.TopResponse | str:
-    if member.status is None:
-        return member.problem
-    answers = inspect.stream(client, member.endpoint, "Load/Top", pb.TopRequest(), pb.TopResponse)
-    try:
-        async with asyncio.timeout(limits.TOP_SECONDS), aclosing(answers):
-            return await anext(answers, "it has sent no response")
-    except AuthenticationError, PermissionDeniedError:
-        raise
-    except inspect.NeedsKvorumError:
-        return "it is etcd, and does not count its clients"
-    except EtcdError as error:
-        return problem_of(error)
-    except TimeoutError:
-        return "it does not respond in time"
+    def is_refusal(error: EtcdError) -> bool:
+        return isinstance(error, AuthenticationError | PermissionDeniedError)
+
+    found = await ask_each(located, ask, is_refusal, "it is etcd, and does not count its clients")
+    return Reports(
+        [(name, answer) for name, answer in found if not isinstance(answer, str)],
+        [(name, answer) for name, answer in found if isinstance(answer, str)],
+    )
 
 
 def split_consoles(reports: Reports) -> tuple[Reports, Reports]:

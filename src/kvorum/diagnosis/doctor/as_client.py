@@ -16,7 +16,6 @@ from kvorum.errors import ERR_INVALID_AUTH_TOKEN
 
 
 def hosts_of(*urls: str) -> set[str]:
-    """Return the hosts that some URLs name."""
     return {address.host for address in usable_addresses(urls, (), None) if not address.path}
 
 

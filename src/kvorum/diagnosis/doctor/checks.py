@@ -88,12 +88,10 @@ class Diagnosis(NamedTuple):
 
     @property
     def fullest(self) -> MemberSummary | None:
-        """The member that uses the largest share of its quota."""
         limited = (one for one in self.members if one.quota_bytes)
         return max(limited, key=lambda one: one.used_bytes / one.quota_bytes, default=None)
 
     def as_json(self) -> dict[str, Any]:
-        """Return the fields for ``-w json`` and the console."""
         full = self.fullest
         return {
             "needs_action": self.needs_action,
@@ -109,7 +107,6 @@ class Diagnosis(NamedTuple):
 
 
 def judge(facts: Facts, shell: Shell) -> Diagnosis:
-    """Return the report about a cluster."""
     if facts.given.verified and (facts.given.foreign or facts.given.failed):
         shell = shell.only(facts.given.verified)  # a command may go to any of its endpoints
     membership = Membership(facts, shell)

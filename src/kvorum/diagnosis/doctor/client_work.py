@@ -38,7 +38,6 @@ _LIMIT_ADVICE: Final = {
 
 
 def work_findings(one: MemberFacts, shell: Shell) -> Iterator[Finding]:
-    """Yield a finding for each kind of work of which the member has failed a notable share."""
     yield from _refusals(one)
     if not one.is_kvorum:
         yield from _from_metrics(one)

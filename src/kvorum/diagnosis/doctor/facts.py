@@ -114,11 +114,9 @@ class MemberFacts:
         return ERR_INVALID_AUTH_TOKEN.message in self.problem
 
     def problem_of(self, *kinds: str) -> CurrentProblem | None:
-        """Return a lasting failure of one of these kinds, if the member reports one."""
         return next((problem for problem in self.report.problems if problem.kind in kinds), None)
 
     def note(self, error: EtcdError, *checks: str) -> None:
-        """Record that some checks have ended with an error."""
         (self.unchecked if is_excused(error) else self.failed).update(dict.fromkeys(checks, error.message))
 
 
@@ -156,7 +154,6 @@ class Facts(NamedTuple):
 
     @property
     def is_behind_proxy(self) -> bool:
-        """Whether the endpoints are gRPC proxies, which hide the members."""
         return not self.members and bool(self.probed.probes)
 
 

@@ -17,12 +17,10 @@ ONLY_ROOT: Final = "only root may see the cause, which is also in the member's l
 
 
 def name_of(one: MemberFacts) -> str:
-    """Return a member's name, or its ID if it has not started yet."""
     return printable(one.member.name) or f"{one.member.id:x}"
 
 
 def name_at(facts: Facts, endpoint: str) -> str:
-    """Return the name of the member at an endpoint, or else the endpoint."""
     for one in facts.members:
         if is_among(endpoint, [one.endpoint] if one.status else one.member.client_urls):
             return name_of(one)
@@ -30,7 +28,6 @@ def name_at(facts: Facts, endpoint: str) -> str:
 
 
 def names_of(members: Iterable[MemberFacts]) -> str:
-    """Return the names of some members, with commas."""
     return ", ".join(map(name_of, members))
 
 
@@ -43,7 +40,6 @@ def endpoints_of(members: Iterable[MemberFacts]) -> str:
 
 
 def keys_text(count: int) -> str:
-    """Return a number of keys with its noun."""
     return "1 key" if count == 1 else f"{count:,} keys"
 
 
@@ -61,7 +57,6 @@ def printable(text: str) -> str:
 
 
 def observed_at(check: str, name: str, address: str, seen: AtAddress) -> Finding:
-    """Return the finding that says what was observed at an address, which may belong to a member."""
     words = seen.sign.words.format(name or address)
     evidence = f"At {address}: {seen.detail.rstrip('.') or 'gRPC gets no response'}."
     check = "connections" if seen.sign is Sign.FULL else check
@@ -70,7 +65,6 @@ def observed_at(check: str, name: str, address: str, seen: AtAddress) -> Finding
 
 
 def reported_by(name: str, problem: CurrentProblem, no_cause: str = ONLY_ROOT) -> Finding:
-    """Return the finding for a lasting failure that a member reports itself."""
     level: Level = "action" if problem.is_urgent else "warning"
     evidence = f"On {name}, for {problem.age_seconds:.0f} s: {(problem.cause or no_cause).rstrip('.')}."
     found = Finding(level, problem.kind, name, f"{name}: {problem.summary}", evidence, problem.advice)

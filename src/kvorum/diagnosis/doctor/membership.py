@@ -24,7 +24,7 @@ from kvorum.diagnosis.doctor.findings import (
     reported_by,
 )
 from kvorum.diagnosis.doctor.observe import START, AtAddress, Sign
-from kvorum.diagnosis.doctor.repair_status import BLANK, RETIRED, Sighting, has_flags
+from kvorum.diagnosis.doctor.repair_status import WITHOUT_VOTE, Sighting, has_flags
 from kvorum.diagnosis.doctor.self_repair import concluded, duration_text
 from kvorum.diagnosis.members import LocatedMember, alarms_of, is_among, is_corrupt, leader_of
 from kvorum.diagnosis.shell import Shell
@@ -86,7 +86,6 @@ class Membership:
         return self._facts.reach.is_connected(one.member.id)
 
     def is_running(self, one: MemberFacts) -> bool:
-        """Return whether a member's process is known to exist."""
         peers = (other.report.peers for other in self._facts.members)
         has_peer = any(peer.id == one.member.id and peer.is_connected for known in peers for peer in known)
         signs = [seen.sign for seen in (one.seen, one.seen_as_peer) if seen]
@@ -95,7 +94,7 @@ class Membership:
 
     def is_empty(self, one: MemberFacts) -> bool:
         """Return whether a process waits to get a member's data anew."""
-        return bool((seen := self._sighting(one)) and seen.status.state in (BLANK, RETIRED))
+        return bool((seen := self._sighting(one)) and seen.status.state in WITHOUT_VOTE)
 
     def _is_failing(self, one: MemberFacts) -> bool:
         """Return whether a member without a status fails at an address where it should serve."""
@@ -108,10 +107,7 @@ class Membership:
         has_unnamed_process = not one.member.name and one.seen_as_peer and one.seen_as_peer.sign.shows_process
         for seen in self._facts.sightings:
             is_new = has_unnamed_process and seen.status.name not in names
-            is_heir = (seen.status.name == one.member.name or is_new) and seen.status.state in (
-                BLANK,
-                RETIRED,
-            )
+            is_heir = (seen.status.name == one.member.name or is_new) and seen.status.state in WITHOUT_VOTE
             is_it = seen.status.member_id == one.member.id and not concluded(seen.status, "duplicate-id")
             if not one.status and (is_it or (is_heir and not self._is_connected(one))):
                 return seen
@@ -126,7 +122,6 @@ class Membership:
         return one.member.is_learner and self._admits and bool(one.member.name) and not one.member.client_urls
 
     def findings(self) -> Iterator[Finding]:
-        """Yield the findings about each member, and the alarm CORRUPT."""
         yield from self._corruption()
         for one in self._facts.members:
             if is_joining := self._is_joining(one):
@@ -210,7 +205,6 @@ class Membership:
         yield Finding("warning", "join", name, f"{name} is joining the cluster", evidence, advice)
 
     def _removal_by_leader(self, one: MemberFacts) -> str:
-        """Return what ``--auto-remove-after`` will do with an unreachable member."""
         status = self.leader.repair if self.leader else None
         if status is None or not status.auto_remove_after_seconds:
             return ""

@@ -12,7 +12,6 @@ _KEEP_MEMBERS: Final = "The members reconnect by themselves, so do not restart o
 
 
 def describe_links(links: Sequence[BrokenLink], names: Mapping[int, str]) -> str:
-    """Return a sentence for each pair of members with a broken link."""
     sentences = set()
     for link in links:
         source, target = names[link.source], names[link.target]

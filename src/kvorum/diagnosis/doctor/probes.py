@@ -5,7 +5,6 @@ The endpoints therefore count as one cluster only if they also agree on the memb
 """
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -162,10 +161,8 @@ def _term_of_leader(probe: EndpointProbe) -> int:
 
 def _is_ambiguous(pairs: Iterable[tuple[Hashable, Hashable]]) -> bool:
     """Return whether any key appears with two different values."""
-    values = defaultdict(set)
-    for key, value in pairs:
-        values[key].add(value)
-    return any(len(found) > 1 for found in values.values())
+    distinct = set(pairs)
+    return len(dict(distinct)) < len(distinct)
 
 
 async def _probe(client: AsyncClient, endpoint: str, tls: Tls | None) -> EndpointProbe:

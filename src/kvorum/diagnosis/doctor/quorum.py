@@ -17,7 +17,7 @@ from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import name_of, names_of, observed_at
 from kvorum.diagnosis.doctor.membership import Membership
 from kvorum.diagnosis.doctor.observe import START, AtAddress, Sign
-from kvorum.diagnosis.doctor.repair_status import BLANK, RETIRED
+from kvorum.diagnosis.doctor.repair_status import BLANK, WITHOUT_VOTE
 from kvorum.diagnosis.doctor.self_repair import NO_REBUILDING, concluded
 from kvorum.diagnosis.shell import Shell
 from kvorum.proto.checkup_pb2 import RepairStatus
@@ -190,7 +190,7 @@ def _best_survivor(facts: Facts, seen: Sequence[RepairStatus]) -> Finding | None
     best, ids, names = logs[order[0]], {one.member_id for one in seen}, {one.name for one in seen}
     voters = {one.id for one in best.members if not one.is_learner}
     able = {one.member.id for one in facts.members if one.status}
-    able |= {one.member_id for one in seen if one.state not in (BLANK, RETIRED)}
+    able |= {one.member_id for one in seen if one.state not in WITHOUT_VOTE}
     able -= {one.member_id for one in seen if concluded(one, "address")}
     if len(able & voters) > len(voters) // 2:
         return None

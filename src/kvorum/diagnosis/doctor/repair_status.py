@@ -17,6 +17,7 @@ from kvorum.proto.checkup_pb2 import RepairStatus
 
 BLANK: Final = "blank"
 RETIRED: Final = "retired"
+WITHOUT_VOTE: Final = (BLANK, RETIRED)
 """The states of a member that has no vote until it has joined anew."""
 
 
@@ -34,7 +35,6 @@ def has_flags(status: RepairStatus | None) -> bool:
 
 
 async def fetch(address: Address, tls: Tls | None) -> RepairStatus | None:
-    """Return the status of the member at an address, or None if it sends none."""
     with suppress(NoResponseError, ParseError, ValueError, TypeError):
         response = await member_http.request(address, tls, "GET", "/self-repair", limits.STATUS_SECONDS)
         if response.status == 200:

@@ -11,7 +11,7 @@ from kvorum.base.limits import MAX_RECENT_REPAIRS
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import ONLY_ROOT, reported_by
-from kvorum.diagnosis.doctor.repair_status import BLANK, RETIRED, Sighting
+from kvorum.diagnosis.doctor.repair_status import WITHOUT_VOTE, Sighting
 from kvorum.proto.checkup_pb2 import Conclusion, RepairStatus, WaitingMember
 from kvorum.telemetry.problem_kinds import EXPIRY_KINDS
 
@@ -29,7 +29,6 @@ def duration_text(seconds: float) -> str:
 
 
 def concluded(status: RepairStatus | None, *kinds: str) -> list[Conclusion]:
-    """Return a member's conclusions of some kinds."""
     return [one for one in status.conclusions if one.kind in kinds] if status else []
 
 
@@ -39,7 +38,7 @@ def repair_findings(facts: Facts) -> Iterator[Finding]:
     yield from _conclusions(facts)
     told = {one.name: one for status in statuses for one in status.waiting}
     for sighting in facts.sightings:
-        wait = told.pop(sighting.status.name, None) if sighting.status.state in (BLANK, RETIRED) else None
+        wait = told.pop(sighting.status.name, None) if sighting.status.state in WITHOUT_VOTE else None
         yield from _waiting(sighting, wait.cause if wait else "")
     joined = {at.member.name for at in facts.members if at.status or facts.reach.is_connected(at.member.id)}
     yield from (_unseen(wait) for name, wait in told.items() if name not in joined)
@@ -66,7 +65,7 @@ def _conclusions(facts: Facts) -> Iterable[Finding]:
     for status in facts.statuses:
         is_reached = status.leader_id and all(link.target != status.member_id for link in facts.reach.broken)
         kinds = ("duplicate-id", "join", "repair", *([] if is_reached else _ADDRESSES))
-        hidden = _NO_CAUSE if status.state in (BLANK, RETIRED) else ONLY_ROOT
+        hidden = _NO_CAUSE if status.state in WITHOUT_VOTE else ONLY_ROOT
         for one in (one for one in concluded(status, *kinds) if one.cause or one.headline not in found):
             check = "address" if one.kind in _ADDRESSES else one.kind
             evidence = f"On {status.name}: {one.cause or hidden}."
@@ -95,7 +94,7 @@ def _waiting(sighting: Sighting, told_cause: str) -> Iterator[Finding]:
             found = found._replace(level="action")
         is_explained = problem.kind == "duplicate-id" and concluded(status, "duplicate-id", *_ADDRESSES)
         yield found._replace(group="waiting") if is_explained else found
-    if status.state in (BLANK, RETIRED) and all(one.kind in EXPIRY_KINDS for one in status.problems):
+    if status.state in WITHOUT_VOTE and all(one.kind in EXPIRY_KINDS for one in status.problems):
         evidence = f"It responds at {sighting.endpoint}, and does not vote yet."
         advice = "It does that by itself, and reports any obstacle. Run doctor again in a minute."
         yield Finding("warning", "join", name, f"{name} is joining the cluster", evidence, advice)

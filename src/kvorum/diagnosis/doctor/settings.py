@@ -21,7 +21,6 @@ _HEARTBEATS_PER_TIMEOUT: Final = 5
 
 
 def settings_findings(members: Sequence[MemberFacts]) -> Iterator[Finding]:
-    """Yield a finding for each setting that differs."""
     yield from (*_releases(members), *_token(members))
     for flag, effect in _EFFECTS.items():
         groups: dict[str, list[MemberFacts]] = {}

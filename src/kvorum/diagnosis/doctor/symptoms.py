@@ -12,7 +12,7 @@ from kvorum.diagnosis.doctor.balancers import BEHIND_BALANCER
 from kvorum.diagnosis.doctor.facts import Facts
 from kvorum.diagnosis.doctor.findings import backup_command, keys_text, name_at, name_of, observed_at
 from kvorum.diagnosis.doctor.probes import DIFFERENT_HISTORIES, EndpointProbe
-from kvorum.diagnosis.doctor.repair_status import BLANK, RETIRED
+from kvorum.diagnosis.doctor.repair_status import WITHOUT_VOTE
 from kvorum.diagnosis.members import ALARM, is_among, is_denied
 from kvorum.diagnosis.shell import Shell
 
@@ -83,10 +83,8 @@ def read_findings(facts: Facts, shell: Shell) -> Iterator[Finding]:
         summary, evidence = f"Reads fail at {name or at}: {problem}", f"Two attempts were made at {at}."
         yield Finding("action", "read", name, summary, evidence, advice, commands)
     known = [url for one in facts.members if not one.status for url in one.member.client_urls]
-    known += [
-        *facts.only_http,
-        *(one.endpoint for one in facts.sightings if one.status.state in (BLANK, RETIRED)),
-    ]
+    known += facts.only_http
+    known += [one.endpoint for one in facts.sightings if one.status.state in WITHOUT_VOTE]
     for at, seen in facts.silent.items():
         if facts.probed.probes and not is_among(at, known):  # the others have their own findings
             name = next((name_of(one) for one in facts.members if one.member.id == seen.member_id), "")
