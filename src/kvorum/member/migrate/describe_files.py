@@ -11,16 +11,13 @@ import time
 from pathlib import Path
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
-from kvorum.member.migrate.member_folders import MemberFolders
+from kvorum.member.migrate.member_folders import MemberFolders, apply_entries, replica_of
 from kvorum.runtime.helpers.child import end_with_member
-from kvorum.server.checks.replay import Replica
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.store import Store
-from kvorum.telemetry.logging import Logger
 
 
 def describe_store(store: Store) -> str:
-    """Return the revision and the number of keys."""
     count = len(store.index)
     return f"revision {store.revision} and {count} key{'' if count == 1 else 's'}"
 
@@ -35,13 +32,8 @@ def _describe_files(database: str, wal: str, member: Path, scratch: Path) -> str
     log = MemberFolders(member, Path(wal)).read_log()
     if not log.snapshot.metadata.index <= store.applied.index <= log.last_index:
         return f"{describe_store(store)}, and a log that does not continue their database"
-    ids = log.metadata
-    replica = Replica(
-        store, Logger([]), cluster_id=ids.ClusterID, member_id=ids.NodeID, max_learners=sys.maxsize
-    )
-    for entry in log.entries[store.applied.index - log.snapshot.metadata.index :]:
-        replica.apply((entry,))
-        store.commit_if_due(time.monotonic())
+    later = log.entries[store.applied.index - log.snapshot.metadata.index :]
+    apply_entries(replica_of(store, log.metadata), later)
     return describe_store(store)
 
 

@@ -65,5 +65,6 @@ def link_or_copy(source: Path, target: Path) -> None:
     try:
         os.link(source.resolve(), target)
     except OSError:
-        shutil.copy2(source, target)
-    sync_path(target)
+        copy_file(source, target)
+    else:
+        sync_path(target)

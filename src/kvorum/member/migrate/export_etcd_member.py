@@ -25,7 +25,7 @@ from kvorum.storage.layout import LOCK_NAME
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.ownership import hand_over
 from kvorum.storage.snapshot.export_bbolt import export
-from kvorum.storage.snapshot.schema import META, own_position
+from kvorum.storage.snapshot.schema import META, SnapshotPosition, own_position
 from kvorum.storage.snapshot.snap_file import Snapshotter
 from kvorum.storage.v2.dump import lacks_after, save_json
 from kvorum.storage.wal.record import WalSnapshot
@@ -73,13 +73,16 @@ def hand_to_etcd(folders: MemberFolders, log: MemberLog) -> None:
     replaced.
     """
     folders.finish_install(log)
-    with CommittedReader(str(folders.database), INITIAL_MAP_BYTES, None) as view:
-        index = own_position(lambda key: view.get(META, key)).index
-    if index:
+    if position_of(folders.database).index:
         _replace_database(folders, log)
     else:  # the log has all data
         folders.database.unlink()
     (folders.member / LOCK_NAME).unlink()
+
+
+def position_of(database: Path) -> SnapshotPosition:
+    with CommittedReader(str(database), INITIAL_MAP_BYTES, None) as view:
+        return own_position(lambda key: view.get(META, key))
 
 
 def _replace_database(folders: MemberFolders, log: MemberLog) -> None:

@@ -18,6 +18,7 @@ This is safe only if the other members never return with their data. Source: etc
 """
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 from kvorum.cluster.conf_changes import Change, MemberInfo, adding, promoting, removing, updating
 from kvorum.config.settings import Config
@@ -125,7 +126,6 @@ def _removes_vote(entry: Entry, local: int) -> bool:
 
 
 def _change_of(entry: Entry) -> ConfChangeV2 | None:
-    """Return the membership change in an entry, or None if it contains no valid change."""
     if entry.type == ENTRY_NORMAL:
         return None
     try:
@@ -138,10 +138,8 @@ def configuration_after(conf_state: ConfState, entries: Sequence[Entry]) -> Conf
     """Return the configuration after these entries. Changes that are no longer valid are skipped."""
     configuration = confchange.restore(conf_state)
     for change in filter(None, map(_change_of, entries)):
-        try:
+        with suppress(ConfChangeError):  # ignored when it is applied, too (``cluster/reconfigure.py``)
             configuration = confchange.apply(configuration, change)
-        except ConfChangeError:
-            pass  # ignored when it is applied, too (``cluster/reconfigure.py``)
     return configuration
 
 

@@ -45,22 +45,21 @@ from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
 from kvorum.storage.layout import LOCK_NAME
 from kvorum.storage.lock_files import lock_path
-from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.lmdb.files import BulkWriter
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader, is_bbolt_file
-from kvorum.storage.snapshot.import_bbolt import IMPORT_ERRORS, import_database
+from kvorum.storage.snapshot.import_bbolt import import_database
 from kvorum.storage.snapshot.schema import META, STORAGE_VERSION, SchemaError, etcds_position
 from kvorum.storage.snapshot.snap_file import Snapshotter, read_snap_file
-from kvorum.storage.v2.dump import load_v2
+from kvorum.storage.v2.dump import TreeError, load_v2
 from kvorum.storage.v2.tables import NODE_TABLE, STATE_TABLE
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import WalError
 from kvorum.telemetry.logging import Logger, hex_id
-lazy from kvorum.member.migrate.v2_replay import ReplayError, replay
+lazy from kvorum.member.migrate.v2_replay import ReplayError, TreeReplay
 
 _VERSION_2: Final = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"2\.')
 """The cluster version in the v2 tree of a snapshot."""
@@ -81,7 +80,6 @@ class Converted:
 
 
 def is_etcd_member(folders: MemberFolders) -> bool:
-    """Return whether the folders belong to an etcd member, not to a Kvorum member."""
     database = str(layout.database_file(folders.snap))
     if not folders.segments() or is_lmdb_file(database):
         return False
@@ -125,7 +123,7 @@ def _take_over(folders: MemberFolders, log: Logger) -> None:
     started = time.monotonic()
     entries = _read_log(folders)
     with replacing_database(folders) as database:
-        done = _Conversion(folders, database).run(entries)
+        done = _convert_database(folders, database, entries)
         keep_original(folders)
         snapshot, waiting = entries.snapshot, layout.unfinished(folders.snap)
         Snapshotter(str(folders.snap)).remove_newer(snapshot.metadata)
@@ -198,7 +196,7 @@ def convert(original: MemberFolders, target: MemberFolders) -> Converted:
     """
     with creating(target) as temporary, etcd_locks(original):
         log = _read_log(original)
-        done = _Conversion(original, temporary.database).run(log)
+        done = _convert_database(original, temporary.database, log)
         for segment in segments.select_segments(OsDisk(), str(original.wal), log.snapshot.metadata.index):
             copy = temporary.wal / Path(segment.path).name
             copy_file(Path(segment.path), copy)
@@ -208,99 +206,85 @@ def convert(original: MemberFolders, target: MemberFolders) -> Converted:
         return done
 
 
-@final
-class _Conversion:
-    """One conversion of a database. It only reads the original."""
-
-    def __init__(self, original: MemberFolders, target: Path) -> None:
-        self._original: Final = original
-        self._target: Final = target
-
-    def run(self, log: MemberLog) -> Converted:
-        """Create and sync the database."""
-        records, left_out = self._make_database(log.snapshot)
-        index, revision = self._catch_up(log)
-        if log.state.term <= new_cluster.TERM:
-            left_out = tuple(name for name in left_out if name not in (STATE_TABLE, NODE_TABLE))
-        names = tuple(name.decode("utf-8", "backslashreplace") for name in left_out)
-        ids = log.metadata
-        return Converted(ids.NodeID, ids.ClusterID, index, revision, records, names, log.last_index)
-
-    def _make_database(self, snapshot: Snapshot) -> tuple[int, tuple[bytes, ...]]:
-        """Create the database from etcd's bbolt file and the snapshot's v2 tree."""
-        path = str(self._target)
-        source = self._source(snapshot.metadata.index)
-        try:
-            if source is not None:
-                taken = import_database(str(source), path, None, snapshot.data)
-                return taken.records, taken.unknown_buckets
-            if not snapshot.is_empty() and not _VERSION_2.search(snapshot.data):
-                raise TakeoverError(
-                    f"the log in {self._original.wal} begins behind the snapshot at index"
-                    f" {snapshot.metadata.index}, and there is no database {self._original.database}:"
-                    " restore the member's directory as a whole"
-                )
-            writer = BulkWriter(path, len(snapshot.data))
-            try:
-                load_v2(snapshot.data, writer)
-                writer.finish()
-            except BaseException:
-                writer.abandon()
-                raise
-        except IMPORT_ERRORS as error:
-            if isinstance(error, BackendError | OSError):
-                raise
-            raise TakeoverError(f"cannot convert {self._original.member}: {error}") from error
-        return 0, ()
-
-    def _source(self, snapshot_index: int) -> Path | None:
-        """Return the bbolt file to convert, or None. It must not be older than the snapshot."""
-        path = self._original.database
-        if not exists(path):
-            return None
-        found = _index_of(path)
-        received = self._original.snap / f"{snapshot_index:016x}.snap.db"
-        if found >= snapshot_index:
-            return path
-        if exists(received):  # etcd stopped before it had installed the received file
-            return received
-        raise TakeoverError(
-            f"{path} stands at log index {found}, but the log begins behind the snapshot at index"
-            f" {snapshot_index}: start etcd again, or restore the member's directory as a whole"
-        )
-
-    def _catch_up(self, log: MemberLog) -> tuple[int, int]:
-        """Bring v2 tree, members and configuration to the database's index. Returns index and revision."""
-        metadata, _, snapshot, entries = log
-        path = str(self._target)
-        store = Store.open(path, clock=time.monotonic)
-        try:
-            index = max(store.applied.index, snapshot.metadata.index)
-            if index > log.last_index:
-                raise TakeoverError(
-                    f"{self._original.database} stands at log index {index}, but the log in"
-                    f" {self._original.wal} ends at {log.last_index}: restore the member's directory as a"
-                    " whole"
-                )
-            store.applied.index = index
-            replay(store, snapshot, entries, cluster_id=metadata.ClusterID, member_id=metadata.NodeID)
-            if log.state.term <= new_cluster.TERM and (source := self._source(snapshot.metadata.index)):
-                new_cluster.complete_restore(store, source)
-            revision = store.revision
-        except ReplayError as error:
-            store.backend.abandon()
-            raise TakeoverError(f"cannot convert {self._original.member}: {error}") from error
-        except BaseException:
-            store.backend.abandon()
-            raise
-        store.close()
-        os.unlink(lock_path(path))
-        return index, revision
+def _convert_database(original: MemberFolders, target: Path, log: MemberLog) -> Converted:
+    """Create and sync the database. The original is only read."""
+    source = _source(original, log.snapshot.metadata.index)
+    records, left_out = _make_database(original, source, str(target), log.snapshot)
+    index, revision = _catch_up(original, source, str(target), log)
+    if log.state.term <= new_cluster.TERM:
+        left_out = tuple(name for name in left_out if name not in (STATE_TABLE, NODE_TABLE))
+    names = tuple(name.decode("utf-8", "backslashreplace") for name in left_out)
+    ids = log.metadata
+    return Converted(ids.NodeID, ids.ClusterID, index, revision, records, names, log.last_index)
 
 
-def _index_of(path: Path) -> int:
+def _source(original: MemberFolders, snapshot_index: int) -> Path | None:
+    """Return the bbolt file to convert, or None. It must not be older than the snapshot."""
+    path = original.database
+    if not exists(path):
+        return None
     try:
         with BboltReader(str(path)) as reader:
-            return etcds_position(dict(reader.records(META)).get).index
+            found = etcds_position(dict(reader.records(META)).get).index
     except (BboltError, SchemaError) as error:
         raise TakeoverError(f"cannot convert {path}: {error}") from error
+    received = original.snap / f"{snapshot_index:016x}.snap.db"
+    if found >= snapshot_index:
+        return path
+    if exists(received):  # etcd stopped before it had installed the received file
+        return received
+    raise TakeoverError(
+        f"{path} stands at log index {found}, but the log begins behind the snapshot at index"
+        f" {snapshot_index}: start etcd again, or restore the member's directory as a whole"
+    )
+
+
+def _make_database(
+    original: MemberFolders, source: Path | None, path: str, snapshot: Snapshot
+) -> tuple[int, tuple[bytes, ...]]:
+    """Create the database from etcd's bbolt file and the snapshot's v2 tree."""
+    try:
+        if source is not None:
+            taken = import_database(str(source), path, None, snapshot.data)
+            return taken.records, taken.unknown_buckets
+        if not snapshot.is_empty() and not _VERSION_2.search(snapshot.data):
+            raise TakeoverError(
+                f"the log in {original.wal} begins behind the snapshot at index {snapshot.metadata.index},"
+                f" and there is no database {original.database}: restore the member's directory as a whole"
+            )
+        writer = BulkWriter(path, len(snapshot.data))
+        try:
+            load_v2(snapshot.data, writer)
+            writer.finish()
+        except BaseException:
+            writer.abandon()
+            raise
+    except (BboltError, SchemaError, TreeError) as error:
+        raise TakeoverError(f"cannot convert {original.member}: {error}") from error
+    return 0, ()
+
+
+def _catch_up(original: MemberFolders, source: Path | None, path: str, log: MemberLog) -> tuple[int, int]:
+    """Bring v2 tree, members and configuration to the database's index. Returns index and revision."""
+    store = Store.open(path, clock=time.monotonic)
+    try:
+        index = max(store.applied.index, log.snapshot.metadata.index)
+        if index > log.last_index:
+            raise TakeoverError(
+                f"{original.database} stands at log index {index}, but the log in {original.wal} ends at"
+                f" {log.last_index}: restore the member's directory as a whole"
+            )
+        store.applied.index = index
+        TreeReplay(store, log.snapshot, log.metadata.ClusterID, log.metadata.NodeID).run(log.entries)
+        if log.state.term <= new_cluster.TERM and source:
+            new_cluster.complete_restore(store, source)
+        revision = store.revision
+    except ReplayError as error:
+        store.backend.abandon()
+        raise TakeoverError(f"cannot convert {original.member}: {error}") from error
+    except BaseException:
+        store.backend.abandon()
+        raise
+    store.close()
+    os.unlink(lock_path(path))
+    return index, revision

@@ -4,6 +4,8 @@ import errno
 import fcntl
 import os
 import shutil
+import sys
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -17,6 +19,7 @@ from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
 from kvorum.storage.lock_files import lock_path
+from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX, InterruptedInstallError, finish_install
 from kvorum.storage.snapshot.snap_file import SnapFileError, read_snap_file, snap_name
 from kvorum.storage.wal.disk import OsDisk
@@ -26,6 +29,8 @@ from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.recovery import valid_snapshots
 from kvorum.storage.wal.segments import parse_segment_name
 from kvorum.storage.wal.wal import Wal
+from kvorum.telemetry.logging import Logger
+lazy from kvorum.server.checks.replay import Replica
 
 
 class TakeoverError(Exception):
@@ -42,7 +47,6 @@ class MemberLog(NamedTuple):
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry, or of the snapshot if no entry follows it."""
         return self.entries[-1].index if self.entries else self.snapshot.metadata.index
 
 
@@ -58,17 +62,14 @@ class MemberFolders:
 
     @property
     def snap(self) -> Path:
-        """The folder of the snapshots and the database."""
         return self.member / "snap"
 
     @property
     def database(self) -> Path:
-        """The path of the database, of etcd or of Kvorum."""
         return self.snap / layout.DATABASE_FILE
 
     @classmethod
     def of(cls, root: Path, wal_dir: str) -> MemberFolders:
-        """Return the folders for ``--data-dir`` and ``--wal-dir``."""
         member = root / layout.MEMBER
         return cls(member, Path(wal_dir) if wal_dir else member / "wal")
 
@@ -130,6 +131,33 @@ class MemberFolders:
                 yield read_snap_file(str(path))
 
 
+def replica_of(store: Store, ids: Metadata, *, with_responses: bool = True) -> Replica:
+    """Return a member's state machine. Its ``--max-learners`` is unknown, so no learner is refused."""
+    return Replica(
+        store,
+        Logger([]),
+        cluster_id=ids.ClusterID,
+        member_id=ids.NodeID,
+        max_learners=sys.maxsize,
+        with_responses=with_responses,
+    )
+
+
+def apply_entries(replica: Replica, entries: Sequence[Entry]) -> None:
+    for entry in entries:
+        replica.apply((entry,))
+        replica.store.commit_if_due(time.monotonic())
+
+
+@contextmanager
+def reading_store(database: Path | str) -> Iterator[Store]:
+    store = Store.open(str(database), clock=time.monotonic, read_only=True)
+    try:
+        yield store
+    finally:
+        store.backend.abandon()
+
+
 def finish_step(folder: Path) -> None:
     """Make the changes of a folder durable, before the next step of a conversion relies on them."""
     sync_path(folder)
@@ -138,7 +166,6 @@ def finish_step(folder: Path) -> None:
 
 
 def remove_folder(folder: Path) -> None:
-    """Remove a folder with its contents, if it exists."""
     if exists(folder):
         shutil.rmtree(folder)
 

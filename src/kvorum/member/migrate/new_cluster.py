@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -103,14 +104,11 @@ def make_log(folder: Path, snap: Path, members: Sequence[MemberInfo], local: Mem
     metadata = Metadata(NodeID=local.id, ClusterID=cluster_id)
     assert local.id in _conf_state(members).voters, "a restored member can vote"
     last = len(members)
-    wal = Wal.create(str(folder), metadata.SerializeToString())
-    try:
+    with closing(Wal.create(str(folder), metadata.SerializeToString())) as wal:
         state = _conf_state(members)
         Snapshotter(str(snap)).save(Snapshot(metadata=SnapshotMetadata(state, last, TERM)))
         wal.save_snapshot(WalSnapshot(last, TERM, state))
         wal.flush(wal.prepare(HardState(TERM, members[0].id, last), []))
-    finally:
-        wal.close()
 
 
 def _conf_state(members: Sequence[MemberInfo]) -> ConfState:

@@ -14,7 +14,6 @@ Until that rename, ``member.kvorum`` is the complete member, and a start repeats
 
 import json
 import os
-import time
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -22,13 +21,18 @@ from typing import Final, final
 
 from kvorum.base.presence import exists, is_dir, matching
 from kvorum.member.migrate.etcd_original import etcd_locks, keep_original, link_or_copy
-from kvorum.member.migrate.member_folders import MemberFolders, TakeoverError, finish_step, remove_folder
+from kvorum.member.migrate.member_folders import (
+    MemberFolders,
+    TakeoverError,
+    finish_step,
+    reading_store,
+    remove_folder,
+)
 from kvorum.server.checks.log_check import find_mismatch
 from kvorum.storage import layout
 from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.backend import SCHEDULED_COMPACT
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
-from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import forget_record
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader, is_bbolt_file
@@ -183,12 +187,9 @@ def _check_log(old: MemberFolders) -> None:
     old.finish_install(log)
     if not exists(database):
         return  # the member rebuilds it from the log
-    store = Store.open(str(database), clock=time.monotonic, read_only=True)
-    try:
+    with reading_store(database) as store:
         if mismatch := find_mismatch(store, log.metadata.NodeID, log.snapshot.metadata, log.entries):
             raise TakeoverError(f"{database} does not belong to {old.wal}: {mismatch}; check --wal-dir")
-    finally:
-        store.backend.abandon()
 
 
 def _replace_files(old: MemberFolders, new: MemberFolders) -> None:

@@ -24,6 +24,7 @@ from kvorum.cluster import conf_changes
 from kvorum.cluster.membership import Cluster
 from kvorum.cluster.v2 import V2Members
 from kvorum.errors import ERR_TOO_MANY_LEARNERS, EtcdError
+from kvorum.member.migrate.old_members import clear_table
 from kvorum.proto.membership_pb2 import ClusterMemberAttrSetRequest, ClusterVersionSetRequest
 from kvorum.raft import confchange
 from kvorum.raft.codec import CodecError, conf_change_of, decode_conf_state, encode_conf_state
@@ -61,31 +62,14 @@ class ReplayError(Exception):
     """An entry that etcd's members don't write, or whose effect is unknown. The text is one line."""
 
 
-def replay(
-    store: Store,
-    snapshot: Snapshot,
-    entries: Sequence[Entry],
-    *,
-    cluster_id: int,
-    member_id: int,
-) -> None:
-    """Apply the missing entries to the v2 tree, the members and the configuration. Doesn't commit the store.
-
-    Args:
-        store: contains the database's keys and the snapshot's v2 tree.
-        snapshot: the snapshot, for its index, term and configuration.
-        entries: the entries after the snapshot. Those up to the database's consistent index are applied.
-        cluster_id: the cluster's ID.
-        member_id: this member's ID.
+@final
+class TreeReplay:
+    """Completes a store that has the database's keys and the snapshot's v2 tree, without committing it.
 
     Raises:
         ReplayError: an entry can't be applied, or neither the snapshot nor the database has members.
     """
-    _Replay(store, snapshot, cluster_id, member_id).run(entries)
 
-
-@final
-class _Replay:
     def __init__(self, store: Store, snapshot: Snapshot, cluster_id: int, member_id: int) -> None:
         self._store: Final = store
         self._term = snapshot.metadata.term
@@ -98,7 +82,9 @@ class _Replay:
         except OldReleaseError as error:
             raise ReplayError(f"{error}: start etcd again, and downgrade the cluster first") from None
         if self._tree_has_members:
-            self._reset_members()
+            for name in (MEMBERS, REMOVED):  # the database's tables are newer than the snapshot's tree
+                clear_table(store, name)
+            adopt_members(store)
         elif not self._final.members:
             raise ReplayError(
                 "it has no members. `etcdctl backup` writes such a directory from a member of Kvorum: use"
@@ -114,7 +100,7 @@ class _Replay:
         self._updated_learners: Final[set[int]] = set()
 
     def run(self, entries: Sequence[Entry]) -> None:
-        """Apply the entries, and store the resulting term and configuration."""
+        """Apply the entries up to the consistent index, and store the resulting term and configuration."""
         changes = deque(changes_among(entries))
         for entry in entries:
             if entry.index > self._store.applied.index:
@@ -177,14 +163,6 @@ class _Replay:
                 f"the member {hex_id(min(doubtful))} was updated as a learner, and the files do not show"
                 " whether it has a vote: start etcd again, and remove that member from the cluster"
             )
-
-    def _reset_members(self) -> None:
-        """Reset the member tables to the snapshot's v2 tree. The database's tables are newer."""
-        for name in (MEMBERS, REMOVED):
-            table = self._store.table(name)
-            for key, _ in list(table.iterate()):
-                table.delete(key)
-        adopt_members(self._store)
 
     def _change(self, entry: Entry, later: Iterable[Entry]) -> None:
         change = conf_change_of(entry)

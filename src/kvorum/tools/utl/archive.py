@@ -88,10 +88,8 @@ def print_check(
                 print(
                     f"  {count} files are {'encrypted for ' + ' or '.join(keys) if keys else 'not encrypted'}"
                 )
-    files, undecrypted = (
-        sum(len(each.listed) for each in timelines),
-        sum(each.undecrypted for each in checked),
-    )
+    files = sum(len(each.listed) for each in timelines)
+    undecrypted = sum(each.undecrypted for each in checked)
     if is_well and undecrypted:
         print(
             f"all checksums are correct: {files} files. Add --archive-identity to check that {undecrypted} "
@@ -122,8 +120,6 @@ def _print(timeline: ArchivedTimeline, problems: list[str], notes: Sequence[str]
 
 
 def timeline_json(timeline: ArchivedTimeline, problems: list[str]) -> dict[str, object]:
-    """Return what a timeline can restore, for the output in JSON."""
-
     def moment(position: Position) -> dict[str, object]:
         return {"revision": position.revision, "time": time_text(position.time_ms)}
 
@@ -149,7 +145,6 @@ class PastMoment:
         """The same as the arguments of a command."""
 
     def show_choice(self) -> None:
-        """Print the revision that a time has selected."""
         if self._choice:
             print(self._choice, file=sys.stderr)
 
@@ -252,18 +247,17 @@ def keys_in_archive(
         moment, doubt = PastMoment(timeline, error.last._replace(choice=error.first.choice)), error
     with tempfile.TemporaryDirectory(prefix="kvorumctl-") as folder:
         try:
-            store = _opened(moment, Path(folder, "db"))
+            moment.rebuild(path := Path(folder, "db"))
+            store = Store.open(str(path), clock=time.monotonic, synced=False)
         except (BackendError, OSError) as error:
             raise ArchiveError(f"cannot restore into {folder}, which TMPDIR chooses: {error}") from None
-        try:
+        with closing(store):
             if doubt is not None:
                 if _may_have_changed(store, key, end, doubt.first_revision):
                     raise doubt
                 warn("the time has two answers, but no key with this prefix has changed between them")
             moment.show_choice()
             yield PastKeys(doubt.first_revision if doubt else store.revision, _keys(store, key, end))
-        finally:
-            store.close()
 
 
 def _may_have_changed(store: Store, key: bytes, end: bytes, since: int) -> bool:
@@ -271,11 +265,6 @@ def _may_have_changed(store: Store, key: bytes, end: bytes, since: int) -> bool:
     return store.compact_revision > since or any(
         key <= one and (end == b"\0" or one < end) for one in changed
     )
-
-
-def _opened(moment: PastMoment, path: Path) -> Store:
-    moment.rebuild(path)
-    return Store.open(str(path), clock=time.monotonic, synced=False)
 
 
 def _keys(store: Store, key: bytes, end: bytes) -> Iterator[KeyValue]:
@@ -305,17 +294,18 @@ def run_drill(timeline: ArchivedTimeline) -> DrillReport:
         f"restored revision {done.restored.revision} in {done.seconds:.1f} s, from the snapshot of revision"
         f" {start.revision} and {done.restored.entry - start.mark.entry} later log entries"
     ]
-    problems = []
     if compared is None:
-        problems.append(
+        unchecked = (
             "the result was not checked: the cluster has recorded no hash of these revisions. Members of"
             " earlier releases record none"
         )
-    elif compared.different:
-        problems.append(f"the restored {_listed(compared.different)} differ from {_hash_text(compared)}")
-    else:
-        lines += [f"the {_listed(compared.equal)} match {_hash_text(compared)}", *_unchecked(done, compared)]
-    return DrillReport(lines, problems, _as_json(done))
+        return DrillReport(lines, [unchecked], _as_json(done))
+    recorded = f"the hash that member {compared.member} recorded for {compared.position}"
+    if compared.different:
+        difference = f"the restored {_listed(compared.different)} differ from {recorded}"
+        return DrillReport(lines, [difference], _as_json(done))
+    lines += [f"the {_listed(compared.equal)} match {recorded}", *_unchecked(done, compared)]
+    return DrillReport(lines, [], _as_json(done))
 
 
 def _unchecked(done: Drill, compared: Comparison) -> list[str]:
@@ -327,10 +317,6 @@ def _unchecked(done: Drill, compared: Comparison) -> list[str]:
     if V2_KEYS not in compared.equal:
         lines.append("the hash does not cover v2 keys, because that member had missed v2 writes")
     return lines
-
-
-def _hash_text(compared: Comparison) -> str:
-    return f"the hash that member {compared.member} recorded for {compared.position}"
 
 
 def _listed(parts: list[str]) -> str:

@@ -13,11 +13,7 @@ from pathlib import Path
 from kvorum.base.presence import exists, is_dir
 from kvorum.cluster.membership import Cluster
 from kvorum.member.migrate.export_etcd_member import hand_to_etcd, write_etcd_files
-from kvorum.member.migrate.import_etcd_member import (
-    Converted,
-    convert,
-    is_etcd_member,
-)
+from kvorum.member.migrate.import_etcd_member import Converted, convert, is_etcd_member
 from kvorum.member.migrate.member_folders import MemberFolders, MemberLog, TakeoverError, creating
 from kvorum.member.migrate.old_layout import check_unchanged
 from kvorum.member.migrate.old_members import has_v2_keys
@@ -47,8 +43,6 @@ def convert_directory(data_dir: Path, wal_dir: str, out: Path, out_wal_dir: str)
 
 @dataclass(frozen=True)
 class Exported:
-    """The result of a conversion for etcd."""
-
     member_id: int
     cluster_id: int
     last_index: int
@@ -65,7 +59,11 @@ def convert_to_etcd(
         TakeoverError, DataDirError: The source has no Kvorum member, or the target exists.
         BackendError, WalError, OSError: The member is running, a file is damaged, or the disk failed.
     """
-    _check_is_kvorum(data)
+    original = MemberFolders.of(data.root, data.wal_dir)
+    if data.member != original.member:
+        check_unchanged(original, data.member)
+    elif is_etcd_member(original):
+        raise TakeoverError(f"{data.root} is a data directory of etcd, not of Kvorum")
     if out is None:
         with data.locked():
             if layout.database_file(data.snap) != MemberFolders.of(data.root, "").database:
@@ -108,15 +106,6 @@ def _exported(data: DataDir, store: Store, log: MemberLog, discards_v2: bool) ->
             " add --without-v2 if you need only the v3 data"
         )
     return Exported(ids.NodeID, ids.ClusterID, log.last_index, version)
-
-
-def _check_is_kvorum(data: DataDir) -> None:
-    """Raise TakeoverError if etcd has used a directory last."""
-    original = MemberFolders.of(data.root, data.wal_dir)
-    if data.member != original.member:
-        check_unchanged(original, data.member)
-    elif is_etcd_member(original):
-        raise TakeoverError(f"{data.root} is a data directory of etcd, not of Kvorum")
 
 
 @contextmanager

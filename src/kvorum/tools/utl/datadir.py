@@ -12,10 +12,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final, final
+from typing import Final
 
 from kvorum.base.presence import exists, is_dir, is_file, matching
-from kvorum.raft.codec import decode_entry
+from kvorum.member.migrate.member_folders import reading_store
 from kvorum.storage import layout
 from kvorum.storage.damage import REMEDY, reading
 from kvorum.storage.layout import LOCK_NAME
@@ -28,9 +28,7 @@ from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import check_digest, is_bbolt_file
 from kvorum.storage.snapshot.pending_install import awaits_install, received_path
 from kvorum.storage.wal.errors import WalError, WalLockedError
-from kvorum.storage.wal.reader import LogReader
-from kvorum.storage.wal.record import ENTRY_TYPE, WalSnapshot
-from kvorum.storage.wal.recovery import read_log, valid_snapshots
+from kvorum.storage.wal.recovery import valid_snapshots
 from kvorum.storage.wal.segments import wait_for_lock
 
 _LOCK_RETRY_SECONDS: Final = 0.02
@@ -181,11 +179,8 @@ class DataDir:
             DataDirError: There is no database.
             BackendError: The database cannot be opened, or is inconsistent.
         """
-        store = Store.open(str(self.require_database()), clock=time.monotonic, read_only=True)
-        try:
+        with reading_store(self.require_database()) as store:
             yield store
-        finally:
-            store.backend.abandon()
 
     @contextmanager
     def copy_of_store(self, folder: Path | None = None) -> Iterator[Store]:
@@ -217,7 +212,6 @@ class DataDir:
                 raise
 
     def snap_names(self) -> list[str]:
-        """Return the names of the ``.snap`` files, oldest first."""
         return sorted(path.name for path in self.snap.glob("*.snap")) if is_dir(self.snap) else []
 
 
@@ -229,39 +223,3 @@ def _try_shared_lock(handle: int) -> bool:
             return False
         raise
     return True
-
-
-@final
-class LogScan:
-    """Reads the whole log once and decodes every entry. An incomplete last record is ignored.
-
-    The log's own reader skips entries that it does not have to keep, so it does not know the last index.
-
-    Raises:
-        WalError: The log is damaged, or a segment is missing.
-        OSError: The disk failed.
-    """
-
-    def __init__(self, folder: Path) -> None:
-        self._last_entry = 0
-        self.reader: Final[LogReader] = read_log(str(folder), on_record=self._record)
-
-    def _record(self, path: str, offset: int, kind: int, data: bytes) -> None:
-        if kind == ENTRY_TYPE:
-            self._last_entry = decode_entry(data).index
-
-    @property
-    def snapshot_index(self) -> int:
-        """Index of the newest committed snapshot with a marker in the log, or 0."""
-        return self.newest_marker.index
-
-    @property
-    def last_index(self) -> int:
-        """Index of the last entry, or of the snapshot that replaces it."""
-        return max(self._last_entry, self.snapshot_index)
-
-    @property
-    def newest_marker(self) -> WalSnapshot:
-        """The marker of the newest committed snapshot. That of a slow, older snapshot can follow it."""
-        committed = (marker for marker in self.reader.markers if marker.index <= self.reader.state.commit)
-        return max(committed, key=lambda marker: marker.index, default=WalSnapshot())

@@ -15,10 +15,9 @@ Source: etcd 3.5 ``etcdutl/backup_command.go``, for the flags.
 import asyncio
 import os
 import secrets
-import sys
 import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -26,24 +25,22 @@ from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.v2 import V2Members
-from kvorum.member.migrate.export_etcd_member import write_etcd_files
+from kvorum.member.migrate.export_etcd_member import position_of, write_etcd_files
 from kvorum.member.migrate.force_new_cluster import keep_vote
-from kvorum.member.migrate.member_folders import MemberFolders, MemberLog, creating
+from kvorum.member.migrate.member_folders import MemberFolders, MemberLog, apply_entries, creating, replica_of
 from kvorum.member.migrate.new_cluster import skip_revisions
 from kvorum.member.start import skip_request
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import NONE, ConfState, Entry, HardState
 from kvorum.runtime.helpers import process
-from kvorum.server.checks.replay import Replica
 from kvorum.server.crashes import explained
 from kvorum.storage.lock_files import lock_path
-from kvorum.storage.mvcc.lmdb.files import CommittedReader, FileIdentity
+from kvorum.storage.mvcc.lmdb.files import FileIdentity
 from kvorum.storage.mvcc.store import Store
-from kvorum.storage.snapshot.schema import META, SnapshotPosition, own_position
+from kvorum.storage.snapshot.schema import SnapshotPosition
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.wal.errors import WalError, WalLockedError
-from kvorum.telemetry.logging import Logger
 from kvorum.tools.utl.backup import BackupError
 from kvorum.tools.utl.convert import new_directory
 from kvorum.tools.utl.datadir import DataDir
@@ -79,12 +76,9 @@ def back_up_directory(
     with new_directory(out, out_wal_dir) as target, creating(target) as folders:
         copy = folders.snap / "copy"
         old, entries = _copy_member(data, copy, is_rescue=bool(peer_urls))
-        store = Store.open(str(copy), clock=time.monotonic, synced=False)
-        try:
+        with closing(Store.open(str(copy), clock=time.monotonic, synced=False)) as store:
             metadata = _make_new_cluster(store, old, entries, peer_urls, bump)
             state = HardState(store.applied.term, NONE, store.applied.index)
-        finally:
-            store.close()
         write_etcd_files(folders, copy, metadata, state, (), with_v3=with_v3)
         if bump is None:
             skip_request.leave(folders.member)
@@ -116,7 +110,7 @@ def _copy_once(data: DataDir, copy: Path, is_rescue: bool) -> tuple[Metadata, li
     try:
         log = folders.read_log()
         _copy_beside_member(str(data.database), copy)
-        position = _position_of(copy)
+        position = position_of(copy)
         # The member has gone on since. It may have applied later entries, or those of a new leader.
         is_newer = position.index > log.last_index or position.term > log.state.term
         if is_newer:
@@ -129,11 +123,6 @@ def _copy_once(data: DataDir, copy: Path, is_rescue: bool) -> tuple[Metadata, li
         return log.metadata, _entries_after(position, log)
     except (BackupError, WalError, FileNotFoundError) as error:
         raise _DisturbedError(str(error)) from error
-
-
-def _position_of(database: Path) -> SnapshotPosition:
-    with CommittedReader(str(database), INITIAL_MAP_BYTES, None) as view:
-        return own_position(lambda key: view.get(META, key))
 
 
 def _entries_after(position: SnapshotPosition, log: MemberLog) -> list[Entry]:
@@ -170,12 +159,8 @@ def _make_new_cluster(
     store: Store, old: Metadata, entries: Sequence[Entry], urls: Sequence[str], bump: int | None
 ) -> Metadata:
     """Apply the rest of the log, and replace the members by a new one. Returns the new IDs."""
-    replica = Replica(
-        store, Logger([]), cluster_id=old.ClusterID, member_id=old.NodeID, max_learners=sys.maxsize
-    )
-    for entry in entries:
-        replica.apply((entry,))
-        store.commit_if_due(time.monotonic())
+    replica = replica_of(store, old)
+    apply_entries(replica, entries)
     cluster, local = replica.cluster, replica.cluster.local
     if local is None and old.NodeID not in cluster.removed:
         raise BackupError("the member has not joined its cluster yet: back up another one")

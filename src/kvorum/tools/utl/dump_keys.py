@@ -14,8 +14,6 @@ from kvorum.storage.mvcc.store import Store
 
 @dataclass(frozen=True)
 class Selection:
-    """The keys to print, and the format."""
-
     prefix: bytes = b""
     revision: int = 0
     limit: int = 0
@@ -29,14 +27,8 @@ def dump_keys(store: Store, chosen: Selection) -> None:
     Raises:
         CompactedError, FutureRevisionError: The revision is not available.
     """
-    key = chosen.prefix or b"\0"
-    found = store.range(
-        key,
-        prefix_end(chosen.prefix) or b"\0",
-        limit=chosen.limit,
-        revision=chosen.revision,
-        keys_only=chosen.keys_only,
-    )
+    start, end = chosen.prefix or b"\0", prefix_end(chosen.prefix) or b"\0"
+    found = store.range(start, end, limit=chosen.limit, revision=chosen.revision, keys_only=chosen.keys_only)
     if not chosen.as_json:
         sys.stdout.write("create\tmod\tversion\tlease\tkey" + ("\n" if chosen.keys_only else "\tvalue\n"))
     for kv in found.kvs:

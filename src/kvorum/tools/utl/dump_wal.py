@@ -61,8 +61,6 @@ _RECORD_NAMES: Final = {
 
 @dataclass(frozen=True)
 class Filter:
-    """The records to print, and whether to shorten them."""
-
     start_index: int = 0
     entry_types: frozenset[str] = frozenset((NORMAL, CONFIG_CHANGE))
     all_records: bool = False
@@ -90,7 +88,6 @@ def dump_wal(folder: Path, chosen: Filter) -> None:
 
 
 def entry_types(entry: Entry) -> frozenset[str]:
-    """Return the names in ``--entry-type`` that match an entry."""
     if entry.type != ENTRY_NORMAL:
         return frozenset((CONFIG_CHANGE,))
     request = _request(entry.data)

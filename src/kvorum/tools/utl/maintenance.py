@@ -4,21 +4,19 @@ import os
 import re
 import secrets
 import tempfile
-import time
 from pathlib import Path
 from typing import Final
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.presence import is_file, matching
 from kvorum.member.migrate.import_etcd_member import is_etcd_member
-from kvorum.member.migrate.member_folders import MemberFolders
+from kvorum.member.migrate.member_folders import MemberFolders, reading_store
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.log_note import place_of, read_note, update_note
 from kvorum.storage import layout
 from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.maintenance.hash import HashKvResult
-from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import has_record
 from kvorum.storage.ownership import hand_over
 from kvorum.storage.snapshot.bbolt_format import BboltError
@@ -49,11 +47,8 @@ def hash_file(path: Path, revision: int) -> HashKvResult:
             import_database(str(source), target, None, b"")
         except (BboltError, SchemaError) as error:
             raise BackupError(str(error)) from error
-        store = Store.open(target, clock=time.monotonic, read_only=True)
-        try:
+        with reading_store(target) as store:
             return store.hash_kv(revision)
-        finally:
-            store.backend.abandon()
 
 
 def defragment(data: DataDir) -> tuple[int, int]:

@@ -52,7 +52,12 @@ def run_prune(url: str, params: Mapping[str, Any], *, as_json: bool) -> int:
     if not chosen:
         raise ArchiveError(f"there is no archive at {archive}/{only}")
     if params["delete_history"]:
-        plans = _whole(_named(chosen, params["delete_history"]), timelines, now_ms, retention_ms)
+        named = _named(chosen, params["delete_history"])
+        others = [each for each in timelines if each not in named]
+        plans = [
+            Pruning(each, each.listed, pruning.objections(each, others, now_ms, retention_ms))
+            for each in named
+        ]
     else:
         plans = [pruning.expired(each, now_ms, retention_ms, interval, ProgressLine) for each in chosen]
     has_problems = any(plan.problems for plan in plans)
@@ -63,7 +68,11 @@ def run_prune(url: str, params: Mapping[str, Any], *, as_json: bool) -> int:
     if deletes:
         _delete(plans)
     if as_json:
-        print(json.dumps({"deleted": deletes, "histories": [_as_json(plan) for plan in plans]}))
+        histories = [
+            timeline_json(plan.rest, plan.problems) | {"files_to_delete": len(plan.unneeded)}
+            for plan in plans
+        ]
+        print(json.dumps({"deleted": deletes, "histories": histories}))
     if is_refused:
         raise ArchiveError("nothing was deleted; add --force if you are sure that you do not need this data")
     if not as_json:
@@ -101,15 +110,6 @@ def _named(timelines: Sequence[ArchivedTimeline], wanted: Sequence[str]) -> list
     return list(dict.fromkeys(known[name.rstrip("/")] for name in wanted))
 
 
-def _whole(
-    named: Sequence[ArchivedTimeline], timelines: Sequence[ArchivedTimeline], now_ms: int, retention_ms: int
-) -> list[Pruning]:
-    others = [each for each in timelines if each not in named]
-    return [
-        Pruning(each, each.listed, pruning.objections(each, others, now_ms, retention_ms)) for each in named
-    ]
-
-
 def _print(plans: Sequence[Pruning]) -> None:
     for plan in plans:
         timeline, rest = plan.timeline, plan.rest
@@ -128,10 +128,6 @@ def _print(plans: Sequence[Pruning]) -> None:
         for problem in plan.problems:
             print(f"  {coloured(problem, 'red', sys.stdout)}")
     sys.stdout.flush()
-
-
-def _as_json(plan: Pruning) -> dict[str, object]:
-    return {**timeline_json(plan.rest, plan.problems), "files_to_delete": len(plan.unneeded)}
 
 
 def _delete(plans: Sequence[Pruning]) -> None:

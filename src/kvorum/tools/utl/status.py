@@ -39,26 +39,24 @@ def read_status(data: DataDir) -> MemberStatus:
         DataDirError, BackendError, WalError, OSError: They cannot be read.
     """
     with stopped_member(data) as member:
-        store, log, metadata = member.store, member.log, member.log.metadata
+        store, log = member.store, member.log
         size, size_in_use, applied = store.backend.size, store.backend.size_in_use, store.applied.index
         member.apply_all()
-        revision, keys, digest = store.revision, len(store.index), store.hash_kv()
-        compacted, last_index = store.compact_revision, log.last_index
         segments = list_segments(OsDisk(), str(data.wal))
-    return MemberStatus(
-        member_id=f"{metadata.NodeID:x}",
-        cluster_id=f"{metadata.ClusterID:x}",
-        hash=digest.hash,
-        revision=revision,
-        compact_revision=compacted,
-        keys=keys,
-        size=size,
-        size_in_use=size_in_use,
-        consistent_index=applied,
-        raft_term=log.state.term,
-        raft_commit=log.state.commit,
-        wal_first_index=segments[0].index,
-        wal_last_index=last_index,
-        wal_segments=len(segments),
-        snapshot=(data.snap_names() or [""])[-1],
-    )
+        return MemberStatus(
+            member_id=f"{log.metadata.NodeID:x}",
+            cluster_id=f"{log.metadata.ClusterID:x}",
+            hash=store.hash_kv().hash,
+            revision=store.revision,
+            compact_revision=store.compact_revision,
+            keys=len(store.index),
+            size=size,
+            size_in_use=size_in_use,
+            consistent_index=applied,
+            raft_term=log.state.term,
+            raft_commit=log.state.commit,
+            wal_first_index=segments[0].index,
+            wal_last_index=log.last_index,
+            wal_segments=len(segments),
+            snapshot=(data.snap_names() or [""])[-1],
+        )

@@ -11,8 +11,6 @@ or discard them, and one member's files cannot tell which. A new cluster keeps t
 """
 
 import os
-import sys
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -24,14 +22,19 @@ from kvorum.base.limits import INITIAL_MAP_BYTES, WAL_SEGMENT_BYTES
 from kvorum.base.presence import exists, is_dir, matching
 from kvorum.member.migrate.force_new_cluster import configuration_after, keep_vote
 from kvorum.member.migrate.import_etcd_member import convert, is_etcd_member
-from kvorum.member.migrate.member_folders import MemberFolders, MemberLog, TakeoverError
+from kvorum.member.migrate.member_folders import (
+    MemberFolders,
+    MemberLog,
+    TakeoverError,
+    apply_entries,
+    replica_of,
+)
 from kvorum.member.migrate.old_layout import check_unchanged
 from kvorum.member.migrate.old_members import has_v2_keys
 from kvorum.raft.codec import decode_conf_state
 from kvorum.raft.types import Entry
 from kvorum.server.checks.log_check import find_mismatch
 from kvorum.server.checks.log_note import place_of, read_note
-from kvorum.server.checks.replay import Replica
 from kvorum.storage import layout, small_files
 from kvorum.storage.damage import REMEDY
 from kvorum.storage.mvcc.errors import BackendError, NewerFormatError
@@ -42,7 +45,6 @@ from kvorum.storage.snapshot.pending_install import awaits_install
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import WalError, WalLockedError
 from kvorum.storage.wal.expected import Expected
-from kvorum.telemetry.logging import Logger
 from kvorum.tools.utl.datadir import DataDir, DataDirError
 
 _RESCUE: Final = (
@@ -69,7 +71,8 @@ class StoppedMember:
     def apply_all(self) -> None:
         """Apply the whole log. Raises DataDirError if the member knows that it lacks writes."""
         check_is_current(self.data, self.log)
-        self._apply(self._replica(), self.unapplied)
+        apply_entries(replica_of(self.store, self.log.metadata), self.unapplied)
+        self.store.commit()
 
     def apply_up_to(self, revision: int) -> None:
         """Apply the log for a read at a revision, or with 0 at the last one.
@@ -77,12 +80,13 @@ class StoppedMember:
         Raises:
             DataDirError: The revision is 0, and the files do not prove which is the last one.
         """
-        store, entries, replica = self.store, self.unapplied, self._replica()
+        store, entries, replica = self.store, self.unapplied, replica_of(self.store, self.log.metadata)
         commit = self.log.last_index if self._is_only_voter(entries) else self.log.state.commit
-        self._apply(replica, [entry for entry in entries if entry.index <= commit])
+        apply_entries(replica, [entry for entry in entries if entry.index <= commit])
         committed = store.revision
         if not 0 < revision <= committed:
-            self._apply(replica, [entry for entry in entries if entry.index > commit])
+            apply_entries(replica, [entry for entry in entries if entry.index > commit])
+        store.commit()
         if revision > 0:
             return
         check_is_current(self.data, self.log, f"give --rev={store.revision} to read what it has left")
@@ -108,18 +112,6 @@ class StoppedMember:
             not each.is_joint and each.voters == {self.log.metadata.NodeID}
             for each in (configuration_after(state, committed), configuration_after(state, entries))
         )
-
-    def _replica(self) -> Replica:
-        ids = self.log.metadata
-        return Replica(
-            self.store, Logger([]), cluster_id=ids.ClusterID, member_id=ids.NodeID, max_learners=sys.maxsize
-        )
-
-    def _apply(self, replica: Replica, entries: Sequence[Entry]) -> None:
-        for entry in entries:
-            replica.apply((entry,))
-            self.store.commit_if_due(time.monotonic())
-        self.store.commit()
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from typing import Final
 
 from kvorum.base.presence import is_file
 from kvorum.proto.etcdserver_pb2 import Metadata
+from kvorum.raft.codec import decode_entry
 from kvorum.raft.types import SnapshotMetadata
 from kvorum.server.checks.log_check import find_mismatch
 from kvorum.server.checks.table_check import check_tables
@@ -22,10 +23,10 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.snap_file import SnapFileError, read_snap_file, snap_name
 from kvorum.storage.v2.store import V2Store
 from kvorum.storage.wal.errors import CorruptWalError, WalError
-from kvorum.storage.wal.record import WalSnapshot
-from kvorum.storage.wal.recovery import verify
+from kvorum.storage.wal.record import ENTRY_TYPE, WalSnapshot
+from kvorum.storage.wal.recovery import read_log, verify
 from kvorum.storage.wal.wal import Wal
-from kvorum.tools.utl.datadir import DataDir, LogScan
+from kvorum.tools.utl.datadir import DataDir
 from kvorum.tools.utl.stopped_member import checked_folders
 
 SNAP_REMEDY: Final = (
@@ -37,8 +38,6 @@ TOGETHER_REMEDY: Final = f"check --wal-dir, or restore the member's directory as
 
 @dataclass(frozen=True)
 class FileFault:
-    """One problem in a file."""
-
     file: str
     problem: str
     remedy: str
@@ -60,17 +59,17 @@ def verify_data_dir(data: DataDir, on_record: Callable[[], None] = lambda: None)
     findings: list[FileFault] = []
     with ExitStack() as stack:
         report, store = _database(data, findings, on_record, stack)
-        scan = _log(data, findings)
+        snapshot_index, last_index = _log(data, findings)
         names = data.snap_names()
         findings += _snapshots(data, names)
-        if store is not None and scan is not None and not findings:
-            findings += _together(data, scan, store)
+        if store is not None and not findings:
+            findings += _together(data, snapshot_index, store)
     return VerifyResult(
         records=report.records if report else 0,
         keys=report.keys if report else 0,
         revision=report.revision if report else 0,
         consistent_index=report.consistent_index if report else 0,
-        last_index=scan.last_index if scan else 0,
+        last_index=last_index,
         snapshots=len(names),
         findings=tuple(findings),
     )
@@ -100,12 +99,22 @@ def _database(
     return report, store
 
 
-def _log(data: DataDir, findings: list[FileFault]) -> LogScan | None:
-    folder = str(data.wal)
+def _log(data: DataDir, findings: list[FileFault]) -> tuple[int, int]:
+    """Decode every entry. Returns the index of the newest committed snapshot, and the last index."""
+    folder, last_entry = str(data.wal), 0
+
+    def note(_path: str, _offset: int, kind: int, record: bytes) -> None:
+        nonlocal last_entry  # without a start, the reader skips the entries
+        if kind == ENTRY_TYPE:
+            last_entry = decode_entry(record).index
+
     try:
-        scan = LogScan(data.wal)
-        scan.reader.finish(folder)
-        verify(folder, scan.newest_marker)  # after it, no committed entry may be missing
+        reader = read_log(folder, on_record=note)
+        reader.finish(folder)
+        committed = (marker for marker in reader.markers if marker.index <= reader.state.commit)
+        # The marker of a slow, older snapshot can follow that of a newer one.
+        newest = max(committed, key=lambda marker: marker.index, default=WalSnapshot())
+        verify(folder, newest)  # after it, no committed entry may be missing
     except CorruptWalError as error:
         findings.append(_in_segment(error))
     except WalError as error:
@@ -115,8 +124,8 @@ def _log(data: DataDir, findings: list[FileFault]) -> LogScan | None:
     except OSError as error:
         findings.append(FileFault(error.filename or folder, error.strerror or str(error), REMEDY))
     else:
-        return scan
-    return None
+        return newest.index, max(last_entry, newest.index)
+    return 0, 0
 
 
 def _in_segment(error: CorruptWalError) -> FileFault:
@@ -137,9 +146,9 @@ def _snapshots(data: DataDir, names: list[str]) -> Iterator[FileFault]:
             yield FileFault(path, "its content is another snapshot than its name says", SNAP_REMEDY)
 
 
-def _together(data: DataDir, scan: LogScan, store: Store) -> Iterator[FileFault]:
+def _together(data: DataDir, newest: int, store: Store) -> Iterator[FileFault]:
     start = SnapshotMetadata()
-    if newest := scan.snapshot_index:
+    if newest:
         path = max(data.snap.glob(f"*-{newest:016x}.snap"), default=None)
         if path is None:
             problem = f"the log has a marker of a snapshot at index {newest}, but there is no such file"

@@ -33,12 +33,10 @@ _CERTIFICATE: Final = re.compile(
 _SEARCHED_BYTES: Final = 1024 * 1024
 """How much is read of a file whose name does not tell its content. The public CAs together take a quarter."""
 
-
 _STDIN: Final = ("-", "/dev/stdin")
 
 
 def is_pipe(path: Path) -> bool:
-    """Return whether a path names stdin or a pipe."""
     return str(path) in _STDIN or path.is_fifo()
 
 
@@ -72,10 +70,6 @@ def _content(path: Path, expected: Sequence[str] = ()) -> bytes:
     return b""
 
 
-def _kinds_in(path: Path) -> set[str]:
-    return {block.kind for block in blocks_of(_content(path))}
-
-
 def is_incidental(file: Path, named: Sequence[Path]) -> bool:
     """Return whether a file was found by a rare suffix, such as ``.cer`` or ``.CRT``.
 
@@ -101,7 +95,7 @@ def report_other_files(paths: Sequence[Path]) -> None:
     """Name the files with certificates that are left out, which may be backups or configuration files."""
     used = {file.resolve() for path in paths for file in _certificate_files(path)}
     for file in (file for path in paths if is_dir(path) for file in find(path) if ".until-" not in file.name):
-        kinds = _kinds_in(file)
+        kinds = {block.kind for block in blocks_of(_content(file))}
         if file.suffix.lower() in _SEARCHED_SUFFIXES and file.resolve() not in used:
             print(f"skipped {file}: {_read_error(file)}", file=sys.stderr)
         elif kinds.intersection(_KINDS):
@@ -122,7 +116,6 @@ def read_certificates(paths: Sequence[Path]) -> dict[Path, list[ChainLink]]:
 
 
 def certificates_in(path: Path) -> dict[Path, list[ChainLink]]:
-    """Return the certificates in a file or directory, if there are any."""
     return {file: chain for file in _certificate_files(path) if (chain := read_chain(file))}
 
 
@@ -148,7 +141,6 @@ def read_chain(path: Path) -> list[ChainLink]:
 
 
 def read_keys(path: Path) -> Iterator[PrivateKey]:
-    """Yield the unencrypted private keys in a file or directory."""
     for file in find(path):
         yield from keys_in(file).values()
 

@@ -30,7 +30,6 @@ class Hierarchy:
         return self._issuers[certificate.der]
 
     def ancestors(self, certificate: ChainLink) -> list[ChainLink]:
-        """Return the CAs of all chains of a certificate."""
         found = list(self.issuers(certificate))
         for ca in found:
             found.extend(one for one in self.issuers(ca) if one not in found)
@@ -72,7 +71,6 @@ def member_refusal(certificate: ChainLink, ca: ChainLink) -> str:
 
 
 def key_identifier(certificate: ChainLink) -> bytes | None:
-    """Return the identifier that a certificate gives its own key."""
     stated = certificate.extension(x509.SubjectKeyIdentifier)
     return stated.digest if stated else None
 

@@ -34,14 +34,12 @@ def check_ca_expiry(ca: ChainLink, issued: ChainLink, remedy: str = "") -> None:
 
 
 def warn_of_ca_expiry(ca: ChainLink, issued: ChainLink, remedy: str) -> None:
-    """Warn if a CA expires before a certificate that depends on it."""
     if expiry(ca) < expiry(issued):
         problem = f"the CA {subject(ca)} expires at {expiry(ca)}, before {subject(issued)}"
         print(f"warning: {problem}; {remedy}", file=sys.stderr)
 
 
 def print_list(paths: Sequence[Path], form: str) -> None:
-    """Print each certificate of these files and directories, in a format of ``--write-out``."""
     report_other_files(paths)
     found = [(path, certificate) for path, chain in read_certificates(paths).items() for certificate in chain]
     header = ("file", "expires", "status", "subject", "names")

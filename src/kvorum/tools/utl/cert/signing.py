@@ -58,9 +58,8 @@ class Authority:
         """
         key = ec.generate_private_key(ec.SECP256R1())
         extensions: _Extensions = [(x509.BasicConstraints(False, None), True), (_usage(is_ca=False), True)]
-        purposes = [
-            ExtendedKeyUsageOID.CLIENT_AUTH
-        ]  # members and proxies also connect with their certificates
+        # Members and proxies also connect with their certificates.
+        purposes = [ExtendedKeyUsageOID.CLIENT_AUTH]
         if hosts:
             purposes.append(ExtendedKeyUsageOID.SERVER_AUTH)
             extensions.append((x509.SubjectAlternativeName(hosts), False))

@@ -71,16 +71,14 @@ class Leaves:
             return
         places = {position: (first, size) for position, first, size in large}
         for position, key in enumerate(keys):
+            if position not in places:
+                yield key, values[position]
+                continue
             with suppress(PageError):
-                if position in places:
-                    self._file.overflow(*places[position])
-                yield (
-                    key,
-                    self._file.large_value(*places[position]) if position in places else values[position],
-                )
+                self._file.overflow(*places[position])
+                yield key, self._file.large_value(*places[position])
 
     def records(self, table: bytes, pages: Iterable[int]) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the intact records of some leaves of a table."""
         for key, stored in (record for number in pages for record in self._stored(number)):
             if (value := unseal(table, key, stored)) is not None:
                 yield key, value
@@ -103,9 +101,8 @@ def carve_small_tables(database: Salvaged, leaves: Leaves, lowest_index: int) ->
         own, pages = database.backend.table(table), leaves.pages[table]
         for chosen in (pages, *((number,) for number in pages)):
             lacking = {key: value for key, value in leaves.records(table, chosen) if own.get(key) is None}
-            if sum(checksum_in(seal(table, *each)) for each in lacking.items()) == database.lacking_sum(
-                table
-            ):
+            added = sum(checksum_in(seal(table, *each)) for each in lacking.items())
+            if added == database.lacking_sum(table):
                 for record in lacking.items():
                     database.put(table, *record)
                 break

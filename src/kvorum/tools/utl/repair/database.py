@@ -45,8 +45,6 @@ def readable_key(record: DamagedRecord) -> bytes:
 
 @dataclass
 class TableDamage:
-    """What a table lacks."""
-
     records: dict[DamagedRecord, None] = field(default_factory=dict)
     ranges: list[Lost] = field(default_factory=list)
     is_stale: bool = False
@@ -82,14 +80,11 @@ class Salvaged:
             with DamagedFile(str(source)) as file:
                 self._copy(file)
         except (DamagedDatabaseError, FileNotFoundError) as error:
-            self._lose_all(str(error))
+            for table in TABLES:
+                self.damage[table].ranges.append(Lost(b"", None, str(error)))
         except BaseException:
             self.backend.abandon()
             raise
-
-    def _lose_all(self, fault: str) -> None:
-        for table in TABLES:
-            self.damage[table].ranges.append(Lost(b"", None, fault))
 
     def _copy(self, file: DamagedFile) -> None:
         self.has_checksums = _has_checksums(file)
@@ -143,19 +138,19 @@ class Salvaged:
             self._distrust_checksums()
 
     def _take(self, table: bytes, key: bytes, stored: bytes) -> bool:
-        """Copy a record if it is intact."""
         if table == META_TABLE and key == FORMAT_KEY:
             return True
         value = unseal(table, key, stored) if self.has_checksums else stored
-        if value is not None and not is_plausible(table, key, value):
+        if value is None:
+            return False
+        if not is_plausible(table, key, value):
             if self.has_checksums:
                 self._has_sealed_damage = True
                 self._sums[table] += checksum_in(stored)
             return False
-        if value is not None:
-            self.put(table, key, value)
-            self.has_lost_all = False
-        return value is not None
+        self.put(table, key, value)
+        self.has_lost_all = False
+        return True
 
     def put(self, table: bytes, key: bytes, value: bytes) -> None:
         """Add a record, unless it is there."""
@@ -221,13 +216,10 @@ class Salvaged:
                     history.append(packed)
         history = self._histories.get(key, [])
         at = bisect_left(history, revision)
-        around = [(1, each) for each in history[max(0, at - 1) : at]] + [
-            (-1, each) for each in history[at:][:1]
-        ]
-        return [(step, table.get(packed) or b"") for step, packed in around]
+        around = ((1, history[max(0, at - 1) : at]), (-1, history[at : at + 1]))
+        return [(step, table.get(packed) or b"") for step, found in around for packed in found]
 
     def close(self) -> None:
-        """Commit and close the new database."""
         self.backend.close()
 
 
@@ -255,6 +247,5 @@ def opened(path: Path, *, with_keys: bool = True) -> Iterator[Store]:
 
 
 def remove_database(path: Path) -> None:
-    """Remove a database with its lock file."""
     path.unlink(missing_ok=True)
     Path(lock_path(str(path))).unlink(missing_ok=True)

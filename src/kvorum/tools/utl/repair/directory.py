@@ -6,7 +6,7 @@ describes exactly the files that the user confirms, and a kill leaves nothing th
 
 import shutil
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, final
@@ -86,14 +86,6 @@ class RepairOutcome:
 
 class _UndamagedError(Exception):
     """Ends the creation of a directory that is not needed."""
-
-
-class _Unfinished(DataDir):
-    """A member's folder under another name."""
-
-    @property
-    def member(self) -> Path:
-        return self.root
 
 
 @final
@@ -180,7 +172,7 @@ class Repair:
         self._write_log(folders, sources, start)
         self._write_notes(folders, base.doubts.password)
         with ProgressLine("Verifying the new directory"):
-            result = verify_data_dir(_Unfinished(folders.member, str(folders.wal)))
+            result = verify_data_dir(DataDir(folders.member, str(folders.wal), moved=folders.member))
         if result.findings:
             problem = result.findings[0].problem
             raise DataDirError(f"the repaired directory fails its check: {problem}; {self._remedy}")
@@ -188,7 +180,7 @@ class Repair:
 
     def _verify_copy(self, source: Path, work: Path) -> Path | None:
         """Note what ``verify`` finds. It needs a copy, which is returned if the database is intact."""
-        copy, damage = _Unfinished(work, str(self._data.wal)), self._report.damage
+        copy, damage = DataDir(work, str(self._data.wal), moved=work), self._report.damage
         copy.snap.mkdir(parents=True)
         if not is_file(source):
             damage.append(f"{source}: the file is missing")
@@ -309,8 +301,7 @@ class Repair:
 
     def _write_log(self, folders: MemberFolders, sources: Sources, start: SnapshotMetadata) -> None:
         log, last = sources.log, self._report.last_index
-        wal = Wal.create(str(folders.wal), sources.ids.SerializeToString())
-        try:
+        with closing(Wal.create(str(folders.wal), sources.ids.SerializeToString())) as wal:
             Snapshotter(str(folders.snap)).save(Snapshot(metadata=start))
             wal.save_snapshot(WalSnapshot(start.index, start.term, start.conf_state))
             batch, size = [], 0
@@ -322,8 +313,6 @@ class Repair:
                     batch, size = [], 0
             term = max(start.term, log.state.term, log.last_term)
             wal.flush(wal.prepare(HardState(term, sources.ids.NodeID, last), batch))
-        finally:
-            wal.close()
 
     def _write_notes(self, folders: MemberFolders, password: str) -> None:
         """Write the list of losses, or else keep the member's notes. Without them, a new timeline begins."""

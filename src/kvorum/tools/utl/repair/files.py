@@ -32,7 +32,6 @@ def chunks_of(path: Path, unreadable: list[int], first: int = 0, limit: int | No
 
 
 def readable_content(path: Path, unreadable: list[int]) -> SegmentContent:
-    """Return a segment as ``chunks_of`` reads it."""
     return SegmentContent(
         path.stat().st_size, lambda start, end: b"".join(chunks_of(path, unreadable, start, end))
     )

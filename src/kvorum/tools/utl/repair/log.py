@@ -118,7 +118,6 @@ class SalvagedLog:
 
     @property
     def newest_marker(self) -> WalSnapshot:
-        """The marker of the newest committed snapshot."""
         committed = (marker for marker in self.markers if marker.index <= self.state.commit)
         return max(committed, key=lambda marker: marker.index, default=WalSnapshot())
 

@@ -25,8 +25,6 @@ _SHOWN_PER_KIND: Final = 10
 
 
 class Loss(NamedTuple):
-    """One item of the list."""
-
     kind: str
     note: str
     """What has happened, and what the new directory has in its place."""
@@ -50,7 +48,6 @@ class Loss(NamedTuple):
 
     @property
     def as_json(self) -> dict[str, object]:
-        """The fields that are set, with bytes in base64."""
         return {
             name: base64.b64encode(value).decode() if isinstance(value, bytes) else value
             for name, value in self._asdict().items()

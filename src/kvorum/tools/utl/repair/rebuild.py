@@ -78,7 +78,6 @@ class Rebuilder:
             raise DataDirError("the database and the log are not from the same member: check --wal-dir")
 
     def from_damaged(self, source: Path) -> Base:
-        """Return the best base for a member whose database is damaged or missing."""
         with ProgressLine(f"Reading {source}"):
             database = Salvaged(source, self._work / "salvaged")
         with closing(database):

@@ -236,11 +236,10 @@ def _finish_keys(store: Store, doubts: Doubts) -> None:
     for key in sorted(doubts.keys):
         note = "a write was applied after a loss, and may have had another effect"
         doubts.losses.append(Loss(losses.DOUBTFUL_KEY, note, key))
+    note = "a lost change may have replaced or deleted it"
     for key in store.index.keys(b"\0", None) if doubts.below else ():
         if key not in doubts.keys and main_of(store.index.get(key) or b"") < doubts.below:
-            doubts.losses.append(
-                Loss(losses.DOUBTFUL_KEY, "a lost change may have replaced or deleted it", key)
-            )
+            doubts.losses.append(Loss(losses.DOUBTFUL_KEY, note, key))
 
 
 def _finish_leases(replica: Replica, doubts: Doubts) -> None:
@@ -255,27 +254,19 @@ def _finish_leases(replica: Replica, doubts: Doubts) -> None:
 
 
 def _finish_users(replica: Replica, doubts: Doubts, bump: int) -> None:
-    users, note = replica.users, doubts.losses.append
+    users = replica.users
     if doubts.lacks_revocation:
         for user in users.users():
             if user.name != raw_bytes(ROOT) and user.roles:
                 for role in user.roles:
                     users.revoke_role(text(user.name), text(role))
-                note(
-                    Loss(
-                        losses.USER,
-                        "its roles are revoked, because a change of permissions is lost",
-                        user.name,
-                    )
-                )
+                note = "its roles are revoked, because a change of permissions is lost"
+                doubts.losses.append(Loss(losses.USER, note, user.name))
     if users.enabled or doubts.needs_auth:
         doubts.enable_auth(users)
     if users.user(ROOT) is not None and any(loss.kind == losses.LOG_ENTRIES for loss in doubts.losses):
-        note(
-            Loss(
-                losses.AUTHENTICATION, "lost log entries may have changed it, or users and roles: check them"
-            )
-        )
+        note = "lost log entries may have changed it, or users and roles: check them"
+        doubts.losses.append(Loss(losses.AUTHENTICATION, note))
     # A signed token is valid while the revision is not above its own.
     replica.store.table(b"auth").put(b"authRevision", (users.revision + bump).to_bytes(8, "big"))
 

@@ -7,7 +7,6 @@ shift. Such entries are still applied, because most of them are right, but what 
 """
 
 import secrets
-import sys
 import time
 from collections import deque
 from collections.abc import Container, Iterator
@@ -15,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Final, final
 
 from kvorum.member.migrate.force_new_cluster import keep_vote
+from kvorum.member.migrate.member_folders import replica_of
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import Entry
 from kvorum.server.checks.replay import Replica
@@ -25,7 +25,6 @@ from kvorum.state.auth import identity
 from kvorum.state.auth.store import ROOT, AuthStore
 from kvorum.storage.mvcc.revision import MAX_MAIN
 from kvorum.storage.mvcc.store import Store
-from kvorum.telemetry.logging import Logger
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.utl.repair import losses
 from kvorum.tools.utl.repair.archived import OwnTimeline
@@ -56,7 +55,6 @@ class Sources:
 
     @property
     def last_index(self) -> int:
-        """The last index that is known to have existed."""
         return max(self.log.last_index, self.archive.last_index if self.archive else 0)
 
     def entries(self, after: int) -> Iterator[Entry]:
@@ -68,17 +66,6 @@ class Sources:
             after = entry.index
         if self.archive is not None:
             yield from self.archive.entries(after + 1, self.last_index)
-
-    def replica(self, store: Store) -> Replica:
-        """Return the member's state machine on a store."""
-        return Replica(
-            store,
-            Logger([]),
-            cluster_id=self.ids.ClusterID,
-            member_id=self.ids.NodeID,
-            max_learners=sys.maxsize,
-            with_responses=False,
-        )
 
 
 @dataclass
@@ -135,7 +122,7 @@ class Replay:
     """Brings a store up to date."""
 
     def __init__(self, store: Store, sources: Sources, doubts: Doubts) -> None:
-        self.replica: Final = sources.replica(store)
+        self.replica: Final = replica_of(store, sources.ids, with_responses=False)
         self._store: Final = store
         self._sources: Final = sources
         self._doubts: Final = doubts

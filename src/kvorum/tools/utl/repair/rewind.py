@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from kvorum.base.keyset import name_of
+from kvorum.member.migrate.member_folders import replica_of
 from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.rpc_pb2 import LeaseRevokeRequest
 from kvorum.state import request_numbers as numbers
@@ -107,7 +108,8 @@ def _copy_up_to(database: Salvaged, revision: int, revoked: set[int], path: Path
 def _replay(database: Salvaged, sources: Sources, path: Path, revision: int, indexes: range) -> bool:
     """Make the revisions after ``revision`` again. Returns whether they were right, and are taken."""
     with opened(path) as store:
-        deque(apply_again(sources.replica(store), sources.log, indexes, _REPLAYED), 0)
+        replica = replica_of(store, sources.ids, with_responses=False)
+        deque(apply_again(replica, sources.log, indexes, _REPLAYED), 0)
         made, own = store.table(KEY_TABLE), database.backend.table(KEY_TABLE)
         lacking = (record for record in made.iterate(after_main(revision)) if own.get(record[0]) is None)
         if sum(checksum_in(seal(KEY_TABLE, *each)) for each in lacking) != database.lacking_sum(KEY_TABLE):

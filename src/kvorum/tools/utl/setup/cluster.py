@@ -129,13 +129,11 @@ def add_host(directory: Path, words: Sequence[str], lifetime: timedelta) -> None
 
 
 def host_settings(directory: Path) -> list[Path]:
-    """Return the settings files in the hosts' folders."""
     found = find(directory) if is_dir(directory) else []
     return [path for path in found if path.name == SETTINGS and path.parent != directory]
 
 
 def check_resolvable(hosts: Iterable[str]) -> None:
-    """Raise CtlError for a name that has no address."""
     for host in hosts:
         try:
             socket.getaddrinfo(host, None)

@@ -4,7 +4,7 @@ import asyncio
 import os
 import subprocess
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, final
@@ -31,7 +31,6 @@ _PEER_SECONDS: Final = 5.0
 
 
 def required_service(planned: Mapping[Path, Path] = frozendict()) -> Service:
-    """Return the service, or raise CtlError."""
     if service := read_service(planned):
         return service
     raise CtlError(
@@ -61,7 +60,6 @@ class LocalHost:
         )
 
     def give(self, path: Path) -> None:
-        """Give a file or a folder to the member's user."""
         user = self.service.user
         hand_over(path, os.stat_result((0, 0, 0, 0, user.pw_uid, user.pw_gid, 0, 0, 0, 0)))
 
@@ -106,11 +104,6 @@ class LocalHost:
             raise CtlError(EXIT_ERROR, str(error)) from None
         with closing(HttpClient(tls=tls)) as client:
             await asyncio.gather(*map(ask, urls))
-            await asyncio.gather(
-                *map(ask, _listed_by(found.values()) - urls)
-            )  # the settings may lack members
+            listed = {url for one in found.values() for member in one.members for url in member.peer_urls}
+            await asyncio.gather(*map(ask, listed - urls))  # the settings may lack members
         return [one for one in found.values() if one.token == fingerprint(self.config.initial_cluster_token)]
-
-
-def _listed_by(statuses: Iterable[PeerStatus]) -> set[str]:
-    return {url for status in statuses for member in status.members for url in member.peer_urls}
