@@ -53,6 +53,7 @@ main()
 NEEDLESS = {
     "cryptography", "decimal", "difflib", "html", "websockets",
     "kvorum.features.archive.archiver", "kvorum.client", "kvorum.cluster.discovery.v2",
+    "kvorum.config.file", "kvorum.member.migrate.new_cluster", "kvorum.storage.snapshot.bbolt_reader",
 }  # fmt: skip
 MOST_OWN_MODULES = 620
 

@@ -28,8 +28,6 @@ from pathlib import Path
 from typing import Final, final
 
 from kvorum.base.presence import exists, matching
-from kvorum.member.migrate import new_cluster
-from kvorum.member.migrate.etcd_original import copy_file, etcd_locks, keep_original
 from kvorum.member.migrate.member_folders import (
     MemberFolders,
     MemberLog,
@@ -48,9 +46,6 @@ from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.lmdb.files import BulkWriter
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.store import Store
-from kvorum.storage.snapshot.bbolt_format import BboltError
-from kvorum.storage.snapshot.bbolt_reader import BboltReader, is_bbolt_file
-from kvorum.storage.snapshot.import_bbolt import import_database
 from kvorum.storage.snapshot.schema import META, STORAGE_VERSION, SchemaError, etcds_position
 from kvorum.storage.snapshot.snap_file import Snapshotter, read_snap_file
 from kvorum.storage.v2.dump import TreeError, load_v2
@@ -59,7 +54,12 @@ from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import WalError
 from kvorum.telemetry.logging import Logger, hex_id
+lazy from kvorum.member.migrate import new_cluster
+lazy from kvorum.member.migrate.etcd_original import copy_file, etcd_locks, keep_original
 lazy from kvorum.member.migrate.v2_replay import ReplayError, TreeReplay
+lazy from kvorum.storage.snapshot.bbolt_format import BboltError
+lazy from kvorum.storage.snapshot.bbolt_reader import BboltReader, is_bbolt_file
+lazy from kvorum.storage.snapshot.import_bbolt import import_database
 
 _VERSION_2: Final = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"2\.')
 """The cluster version in the v2 tree of a snapshot."""

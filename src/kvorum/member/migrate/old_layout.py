@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import Final, final
 
 from kvorum.base.presence import exists, is_dir, matching
-from kvorum.member.migrate.etcd_original import etcd_locks, keep_original, link_or_copy
 from kvorum.member.migrate.member_folders import (
     MemberFolders,
     TakeoverError,
@@ -34,14 +33,15 @@ from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.backend import SCHEDULED_COMPACT
 from kvorum.storage.mvcc.lmdb.pages import is_lmdb_file
 from kvorum.storage.mvcc.sync_record import forget_record
-from kvorum.storage.snapshot.bbolt_format import BboltError
-from kvorum.storage.snapshot.bbolt_reader import BboltReader, is_bbolt_file
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.storage.snapshot.schema import KEY, META
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.errors import WalError
 from kvorum.storage.wal.segments import DirectoryLock
 from kvorum.telemetry.logging import Logger
+lazy from kvorum.member.migrate.etcd_original import etcd_locks, keep_original, link_or_copy
+lazy from kvorum.storage.snapshot.bbolt_format import BboltError
+lazy from kvorum.storage.snapshot.bbolt_reader import BboltReader, is_bbolt_file
 
 _ORIGIN_FILE: Final = "origin.json"
 _MOVED: Final = "member.kvorum.moved"
