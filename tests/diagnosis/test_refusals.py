@@ -261,7 +261,8 @@ def test_tokens_that_clients_replace_stay_quiet(tmp_path, doctor, kvorumctl, is_
 
 @pytest.mark.slow
 def test_a_removed_member_and_one_of_another_cluster_count(tmp_path):
-    with forming(tmp_path, [process.kvorum()] * 3) as cluster:
+    """A removed member of Kvorum learns of that from its checks, and opens no stream."""
+    with forming(tmp_path, [process.kvorum(), process.etcd37(), process.kvorum()]) as cluster:
         stays, removed, stranger = cluster.live
         removed_id = cluster.id_of(removed)
         removed.stop()
