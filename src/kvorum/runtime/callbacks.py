@@ -28,7 +28,6 @@ def call_back[*Arguments](
 
 
 def log_callback_failure(log: Logger, error: Exception) -> None:
-    """Log the exception of a request's callback, with its traceback."""
     log.error("a request failed in a callback; the member continues", error=error)
 
 

@@ -232,7 +232,6 @@ class _Rule:
         """Ends the sleeps of this rule when it is set."""
 
     def take(self) -> _Term | None:
-        """Return the term to perform now, or None."""
         for term in self.terms:
             if term.fires():
                 self.fired += 1
@@ -302,11 +301,7 @@ def are_terms(text: str) -> bool:
 
 
 def clear_terms(name: str) -> bool:
-    """Disable a failpoint, by etcd's name. Return False if it was off.
-
-    Raises:
-        KeyError: There is no such failpoint.
-    """
+    """Disable a failpoint, by etcd's name. Return False if it was off. Raises KeyError."""
     place = ETCD_NAMES[name]
     with _lock:
         rules = _rules.get(place, {})
@@ -324,11 +319,7 @@ def woken(name: str) -> threading.Event:
 
 
 def status(name: str) -> tuple[str, int] | None:
-    """Return a failpoint's terms and how often it fired, or None if it is off.
-
-    Raises:
-        KeyError: There is no such failpoint.
-    """
+    """Return a failpoint's terms and how often it fired, or None if it is off. Raises KeyError."""
     rule = _rules.get(ETCD_NAMES[name], {}).get(name)
     return None if rule is None else (rule.text, rule.fired)
 
@@ -407,7 +398,6 @@ def hit_partial(name: str, size: int) -> int:
 
 
 def act(name: str) -> None:
-    """Perform the action of ``name`` after :func:`hit_partial` returned a length."""
     rule = _rules.get(name, {}).get(name)
     if rule is not None:
         _perform(name, rule.terms[0])

@@ -86,7 +86,6 @@ def freeze(generation: int | None = 1) -> None:
 
 
 def collect_young() -> None:
-    """Scan the objects that were created since the last collection."""
     gc.collect(0)
 
 
@@ -98,7 +97,6 @@ def collect_all() -> None:
 
 @contextmanager
 def paused() -> Iterator[None]:
-    """Start no collection during a block."""
     was_enabled = gc.isenabled()
     gc.disable()
     try:
@@ -109,7 +107,6 @@ def paused() -> Iterator[None]:
 
 
 def keep_collections_short() -> None:
-    """Limit the duration of all later collections of this process."""
     own_process()
     gc.set_threshold(*COLLECTION_THRESHOLDS)
     if _watch not in gc.callbacks:

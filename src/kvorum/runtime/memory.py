@@ -28,8 +28,6 @@ DROP: Final = "drop"
 
 
 class PoolShare(NamedTuple):
-    """A pool's part of the budget."""
-
     percent: int
     max_bytes: int
     """A larger pool would only make the queues longer."""
@@ -82,7 +80,6 @@ class Pool:
         self.on_closed: Callable[[], None] = lambda: None
 
     def count_closed(self) -> None:
-        """Report a connection that is closed to make room."""
         self.closed_total += 1
         count_closed("memory")
         self.on_closed()
@@ -93,11 +90,9 @@ class Pool:
 
     @property
     def is_full(self) -> bool:
-        """Whether the pool is above its ceiling."""
         return self.used > self.limit and self.used > self.ceiling()
 
     def has_room(self, size: int) -> bool:
-        """Return whether ``size`` more bytes fit."""
         return not size or self.used + size <= self.limit or self.used + size <= self.ceiling()
 
     def add(self, size: int, owner: object = None) -> None:
@@ -153,8 +148,6 @@ class SharedPool(Pool):
 
 
 class BufferedConnection(Protocol):
-    """A connection."""
-
     def abort(self) -> None:
         """Cut the connection, which frees its buffers and unshares its messages."""
 
@@ -192,7 +185,6 @@ class ConnectionPool(SharedPool):
             self._largest = None
 
     def forget(self, connection: BufferedConnection) -> None:
-        """Remove a connection whose buffers are freed."""
         self.note(connection, 0)
 
     def _size(self, connection: BufferedConnection | None) -> int:

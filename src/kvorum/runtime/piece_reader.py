@@ -24,7 +24,6 @@ class PieceReader:
 
     @property
     def is_in_memory(self) -> bool:
-        """Whether no piece is deferred."""
         return all(isinstance(piece, bytes) for piece in self._pieces)
 
     def read(self, wanted_bytes: int = 0) -> bytes:
@@ -47,6 +46,5 @@ class PieceReader:
         return part
 
     def close(self) -> None:
-        """Drop the rest, and so free its space."""
         self._pieces.clear()
         self.memory_bytes = 0

@@ -32,8 +32,6 @@ type Step = Callable[[], bool | None]
 
 
 class Share(NamedTuple):
-    """The time of a lane in one turn."""
-
     least_seconds: float
     most_seconds: float
     step_seconds: float = 0.00003
@@ -89,7 +87,6 @@ class Lane:
         return self._end
 
     def has_time(self) -> bool:
-        """Return whether the lane may work on in this turn."""
         return (self._end if self.is_open else self.end()) > self._clock() and self._left_seconds > 1e-9
 
     def spend(self, seconds: float = inf) -> None:

@@ -27,7 +27,6 @@ class Services:
             self._stops.append((name, stop))
 
     def add_task(self, name: str, work: Callable[[], Coroutine[Any, Any, object]]) -> None:
-        """Append a service that is a task, which runs until the stop cancels it."""
         tasks = Tasks(self._log)
 
         def start() -> None:

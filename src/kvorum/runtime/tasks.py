@@ -21,14 +21,12 @@ class Tasks:
         self._tasks: Final[dict[asyncio.Task[Any], None]] = {}
 
     def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """Start a task, and keep a reference until it ends."""
         task = asyncio.get_running_loop().create_task(work, name=getattr(work, "__qualname__", None))
         self._tasks[task] = None
         task.add_done_callback(self._done)
         return task
 
     async def stop(self) -> None:
-        """Cancel all tasks and wait until they have ended."""
         tasks = tuple(self._tasks)
         for task in tasks:
             task.cancel()
@@ -53,7 +51,6 @@ def drop_cancellation(task: asyncio.Task[Any]) -> None:
 
 
 def lanes() -> Scheduler:
-    """Return the scheduler of the running loop."""
     return scheduler_of(asyncio.get_running_loop())
 
 

@@ -58,7 +58,6 @@ def next_period(seconds: float, timers: Timers | None = None) -> asyncio.Future[
 
 
 async def pause(timers: Timers, seconds: float) -> None:
-    """Wait for some seconds of the loop's clock."""
     over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     timers.call_later(seconds, partial(_wake, over))
     await over

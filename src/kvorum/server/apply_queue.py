@@ -84,7 +84,6 @@ class ApplyQueue:
         self._long_step: Final = partial(loop.run_or_stop_member, self._run_step)
 
     def apply(self, entries: Sequence[Entry]) -> None:
-        """Queue entries, and apply them after those already queued."""
         queued = self._position.applied_index + (self._long is not None) + len(self._waiting)
         assert entries[0].index == queued + 1, "a batch continues the one before"
         assert entries[-1].index == queued + len(entries), "a batch has no gaps or repeats"
@@ -229,7 +228,6 @@ class ApplyQueue:
         self._reads.run_health_checks(self._raft.commit)
 
     def _check_batch(self, index: int) -> None:
-        """Assert that Raft, the store and the watch hub agree after a batch."""
         assert index == self._store.applied.index, "the store has exactly the applied entries"
         assert index <= self._raft.commit, "only committed entries are applied"
         assert self._watch_hub.revision == self._store.revision, "the watch hub has every revision"
@@ -237,7 +235,6 @@ class ApplyQueue:
         assert self._waiting or not self._pool.used, "the pool counts the entries that wait"
 
     def _after_apply(self, index: int) -> None:
-        """Report progress to Raft, and run the jobs that depend on the applied index."""
         self._check_batch(index)
         self._times.end()
         self._proposals.times.observe_answered()
@@ -252,7 +249,6 @@ class ApplyQueue:
             failpoint.hit("apply_after")
 
     def _schedule_step(self, entry: Entry, request: LongRequest, last_term: int) -> None:
-        """Pause the store, and submit the next step of a long entry."""
         self._long = entry, request, last_term
         self._store.paused = True
         self._lanes.long.later(self, self._long_step)

@@ -119,7 +119,6 @@ class Auth:
         return Identity(ROOT, self.store.revision).encode() if self.store.enabled else b""
 
     def new_token_prefix(self) -> str:
-        """Return the random letters of a simple token."""
         return "".join(PREFIX_LETTERS[self._random(len(PREFIX_LETTERS))] for _ in range(PREFIX_LENGTH))
 
     def rescue_token(self, name: str) -> str:

@@ -40,8 +40,6 @@ _TICK_SPREAD: Final = 0.7
 
 @final
 class Driver:
-    """Drives one node from ``start`` to ``stop``."""
-
     def __init__(
         self,
         node: Node,
@@ -101,7 +99,6 @@ class Driver:
             self._tick_with_leader()
 
     def unreachable(self, member_id: int) -> None:
-        """Record that the last message to a member could not be sent."""
         if not self._stopped:
             self._raft.report_unreachable(member_id)
 
@@ -156,7 +153,6 @@ class Driver:
     # --- callbacks of the Ready loop -------------------------------------------------------------------
 
     def leader_changed(self, leader: int) -> None:
-        """Handle the loss of the leader, or a new one."""
         node = self.node
         if leader == self.position.leader:
             return
@@ -172,7 +168,6 @@ class Driver:
             self._loop.schedule_round()  # forwards the proposals that waited for a leader
 
     def apply(self, entries: Sequence[Entry]) -> None:
-        """Apply committed entries in order, and answer the calls that wait for them."""
         if failpoint.enabled:
             failpoint.hit("apply_before")
         self._apply_queue.apply(entries)

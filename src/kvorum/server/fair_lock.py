@@ -21,7 +21,6 @@ class FairLock:
 
     @asynccontextmanager
     async def held_for(self, client: object) -> AsyncIterator[None]:
-        """Wait for the lock, and hold it while the block runs."""
         if self._free:
             self._free -= 1
         else:
@@ -40,7 +39,6 @@ class FairLock:
             self._pass_on()
 
     def _pass_on(self) -> None:
-        """Give the place to the next task that still waits, or free it."""
         while self.waiting.queues:
             _, turn = self.waiting.pop()
             if not turn.done():

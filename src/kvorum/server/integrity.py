@@ -53,8 +53,6 @@ class ReadLevel(IntEnum):
 
 
 class LeadLevel(IntEnum):
-    """Whether a member leads."""
-
     NEVER = 0
     HANDS_OVER = 1
     """It may win an election, because all members may have the same cause."""
@@ -62,8 +60,6 @@ class LeadLevel(IntEnum):
 
 
 class DataPermissions(NamedTuple):
-    """The columns of the table."""
-
     vote: bool
     acknowledge: bool
     read: ReadLevel
@@ -127,7 +123,6 @@ TABLE: Final[Mapping[Cause, Rule]] = {
 
 
 def permissions_of(causes: Iterable[Cause]) -> DataPermissions:
-    """Return the strictest permission of each column."""
     rows = [EVERYTHING, *(TABLE[cause].permissions for cause in causes)]
     return DataPermissions(
         all(row.vote for row in rows),
@@ -149,7 +144,6 @@ class Integrity:
         self.may_campaign = self.may_keep_leading = True
 
     def update(self, cause: Cause, *, holds: bool) -> None:
-        """Record that a check has found a cause, or that it has ended."""
         if holds:
             self.causes[cause] = None
         else:

@@ -30,8 +30,6 @@ _CALLBACK_COST: Final = 4
 
 @final
 class KeyObserver:
-    """A callback for changes of one key, or of all keys with a prefix."""
-
     __slots__ = ("group", "is_prefix", "key", "on_change")
 
     def __init__(
@@ -61,7 +59,6 @@ class KeyObservers:
         self.size = 0
 
     def observe_key(self, key: bytes, on_change: OnChange) -> KeyObserver:
-        """Call ``on_change`` for every change of ``key`` that is applied from now on."""
         group = self._keys.setdefault(key, {})
         observer = KeyObserver(key, False, on_change, group)
         group[observer] = None
@@ -69,7 +66,6 @@ class KeyObservers:
         return observer
 
     def observe_prefix(self, prefix: bytes, on_change: OnChange) -> KeyObserver:
-        """Call ``on_change`` for every change of a key with ``prefix``, in their order."""
         end = prefix_end(prefix)
         group = self._prefixes.get(prefix, end)
         if group is None:
@@ -95,11 +91,9 @@ class KeyObservers:
             del self._keys[key]
 
     def count(self, key: bytes) -> int:
-        """Return the number of observers of exactly this key."""
         return len(self._keys.get(key, ()))
 
     def notify(self, changes: Sequence[bytes]) -> Steps[None]:
-        """Call the observers of each change of one revision, in order."""
         cost = 0
         for change in changes:
             key = key_of(change)
@@ -117,7 +111,6 @@ class KeyObservers:
                 yield
 
     def _observers_of(self, key: bytes) -> list[KeyObserver]:
-        """Return the observers of a key, and those of its prefixes."""
         observers = list(self._keys.get(key, ()))
         if len(self._prefixes):
             groups: list[dict[KeyObserver, None]] = []

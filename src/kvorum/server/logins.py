@@ -142,7 +142,6 @@ class PriorityLogins:
 
 
 def _name_in(body: bytes) -> str:
-    """Return the first field of a request about a user or a role."""
     try:
         return text(parse_from_go(with_bytes(AuthUserDeleteRequest), body).name)
     except DecodeError:

@@ -102,20 +102,12 @@ class PasswordHasher:
         self._matched: Final[dict[bytes, None]] = {}
 
     async def hashed(self, password: bytes, connection: Hashable) -> bytes:
-        """Return the hash to store for a password.
-
-        Raises:
-            EtcdError: ERR_STOPPED.
-        """
+        """Return the hash to store for a password. Raises ERR_STOPPED."""
         async with self._turns.held_for(connection):
             return await self._in_thread(partial(hash_now, password, self._cost))
 
     async def match(self, password: bytes, hashed: bytes, connection: Hashable) -> bool:
-        """Return whether a password matches a hash.
-
-        Raises:
-            EtcdError: ERR_STOPPED.
-        """
+        """Return whether a password matches a hash. Raises ERR_STOPPED."""
         raw = password[:MAX_PASSWORD_BYTES]
         pair = blake2b(len(hashed).to_bytes(4, "big") + hashed + raw, key=self._secret).digest()
         if pair in self._matched:

@@ -92,7 +92,6 @@ class MemberPosition:
 
     @property
     def committed_index(self) -> int:
-        """The highest log index known to be committed."""
         return self._raft.commit
 
     @property

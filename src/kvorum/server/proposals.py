@@ -265,12 +265,10 @@ class Proposals:
         return 0 if waiting is None else waiting.sequence
 
     def _subtract(self, waiting: _Waiting) -> None:
-        """Subtract the entry of a call that waits no longer."""
         if waiting.sequence >= self._counted_from:
             self._pool.used -= len(waiting.data)
 
     def _waiting_for(self, data: bytes) -> _Waiting | None:
-        """Return the waiting call that proposed the entry ``data``, or None."""
         waiting = self._pending.get(requests.decode(data)[0])
         return waiting if waiting is not None and waiting.data == data else None
 
@@ -293,7 +291,6 @@ class Proposals:
         return number, body, parsed, identity
 
     def parsed(self, request_id: bytes, data: bytes) -> object:
-        """Return the parsed request of the call that proposed the entry ``data``, or None."""
         waiting = self._pending.get(request_id)
         return waiting.parsed if waiting is not None and waiting.data == data else None
 
@@ -370,7 +367,6 @@ class Proposals:
             self._fail(request_id, errors.ERR_TIMEOUT())
 
     def fail_all(self, error: errors.EtcdError) -> None:
-        """Answer ``error`` to every waiting call, because the member stops."""
         for request_id in list(self._pending):
             self._fail(request_id, error)
         self._queue.clear()

@@ -117,7 +117,6 @@ class Quota:
 
     @property
     def in_use_bytes(self) -> int:
-        """The bytes of the database file that hold data."""
         return self.store.backend.size_in_use
 
     def has_room_for(self, cost_bytes: int) -> bool:

@@ -22,7 +22,6 @@ _RETRY_SECONDS: Final = 0.5
 
 
 def attributes_request(config: Config, member_id: int) -> bytes:
-    """Return the ClusterMemberAttrSetRequest with which a member publishes itself."""
     attributes = Attributes(name=config.name, client_urls=map(str, config.advertise_client_urls))
     return ClusterMemberAttrSetRequest(member_ID=member_id, member_attributes=attributes).SerializeToString()
 

@@ -13,13 +13,11 @@ from kvorum.telemetry.logging import hex_id
 
 
 def version_put(body: bytes) -> bytes:
-    """Return the v2 request that does the same as a ClusterVersionSetRequest."""
     version = ClusterVersionSetRequest.FromString(body).ver
     return V2Request("PUT", "/0/version", version).encode()
 
 
 def attributes_put(body: bytes) -> bytes:
-    """Return the v2 request that does the same as a ClusterMemberAttrSetRequest."""
     request = ClusterMemberAttrSetRequest.FromString(body)
     attributes = request.member_attributes
     member = MemberInfo(request.member_ID, (), attributes.name, tuple(attributes.client_urls))

@@ -124,8 +124,6 @@ class DurableLog(Protocol):
 
 @final
 class _ObservedTransport:
-    """Shows messages to an observer before it sends them."""
-
     def __init__(self, transport: MessageSender, observer: Observer) -> None:
         self._transport: Final = transport
         self._observer: Final = observer
@@ -157,7 +155,6 @@ class LogOnDisk:
             assert entries[-1].index - entries[0].index == len(entries) - 1, "a write has no gaps or repeats"
 
     def add(self, write: Write) -> None:
-        """Record a write that has become durable."""
         if write.entries:
             self._index = write.entries[-1].index
         elif write.snapshot is not EMPTY_SNAPSHOT:
@@ -405,7 +402,6 @@ class ReadyLoop:
     # --- the log ------------------------------------------------------------------------------------------
 
     def _write_log(self) -> None:
-        """Begin the next write, unless one is in progress."""
         if self._is_writing or self._stopped:
             return
         if self._markers and self._defer_commit() >= self._markers[0][0].index:  # rule C

@@ -20,8 +20,6 @@ from kvorum.telemetry.logging import Logger, hex_id
 @final
 @dataclass(kw_only=True)
 class Stalls:
-    """The stalls of one member. Each tick calls both checks."""
-
     raft: RawNode
     position: MemberPosition
     cluster: Cluster
@@ -53,7 +51,6 @@ class Stalls:
         return max(loop.stalled_seconds, loop.database_stalled_seconds if self.store.backend.is_held else 0.0)
 
     def do_writes_time_out(self) -> bool:
-        """Return whether the running sync has taken longer than a request may."""
         return self.waited_for_disk() >= self.options.request_timeout_seconds
 
     def check_heartbeat(self, now: float) -> None:

@@ -28,7 +28,6 @@ class AdvisedError(Exception):
 
     @property
     def finding(self) -> str:
-        """The text without the remedy."""
         return str(self.args[0])
 
     def __str__(self) -> str:
@@ -36,7 +35,6 @@ class AdvisedError(Exception):
 
 
 def without_remedy(error: object) -> str:
-    """Return what an error says is wrong."""
     return error.finding if isinstance(error, AdvisedError) else str(error)
 
 
@@ -61,7 +59,6 @@ class UnreadableFileError(OSError, DamageError):
 
 @contextmanager
 def reading(path: str) -> Iterator[None]:
-    """Turn the error of a bad sector into UnreadableFileError."""
     try:
         yield
     except OSError as error:

@@ -85,7 +85,6 @@ def converted_wal_dir(wal_dir: str) -> str:
 
 
 def member_folder(root: Path) -> Path:
-    """Return the folder that Kvorum works in."""
     converted = converted_folder(root)
     return converted if is_dir(converted) else root / MEMBER
 

@@ -49,7 +49,6 @@ def _set_lock(handle: int, kind: int, flock_kind: int) -> None:
 
 
 def lock_path(path: str) -> str:
-    """Return LMDB's name for the lock file of a database."""
     return path + "-lock"
 
 
@@ -57,10 +56,7 @@ def reserve_lock_file(path: str) -> None:
     """Write zeros where the lock file of a database has no disk space yet.
 
     LMDB maps this file. If the disk were full, its first write into the map would end the process with
-    SIGBUS.
-
-    Raises:
-        OSError: the disk is full or fails.
+    SIGBUS. Raises OSError.
     """
     if os.path.exists(lock_path(path)):
         check_regular(lock_path(path))

@@ -23,8 +23,6 @@ _guarded: Final[dict[OwnDirectory, None]] = {}
 
 
 class Location(Enum):
-    """Where the member's own files are after a replacement."""
-
     BELOW_MOUNT = "are below a volume that was mounted over them"
     MOVED = "are now in"
     UNMOUNTED = "are on a volume that was unmounted"
@@ -158,11 +156,9 @@ class OwnDirectory:
         _guarded[self] = None
 
     def contains(self, path: str | Path) -> bool:
-        """Return whether a path is that of one of the folders, or below it."""
         return f"{Path(path) if isinstance(path, str) else path}/".startswith(self._paths)
 
     def replacement(self) -> Replacement | None:
-        """Return the first folder that is replaced now, if any."""
         if self._is_overwritten():  # this is remembered, because it no longer shows once the files are closed
             self._overwritten = Replacement(self._folders[-1].path, Location.DELETED)
         return next(filter(None, map(_OpenFolder.replacement, self._folders)), self._overwritten)
@@ -197,12 +193,10 @@ def _replacement_at(path: str | Path) -> Replacement | None:
 
 
 def is_replaced(path: str | Path) -> bool:
-    """Return whether the path belongs to a running member of which a folder is replaced."""
     return _replacement_at(path) is not None
 
 
 def check_not_replaced(path: str | Path) -> None:
-    """Raise DirectoryReplacedError if ``is_replaced``."""
     if (replacement := _replacement_at(path)) is not None:
         raise DirectoryReplacedError(errno.ESTALE, str(replacement))
 

@@ -44,12 +44,10 @@ class Turns:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether a job waits for its turn."""
         return len(self._modules) > self._jobs
 
     @asynccontextmanager
     async def taken_for(self, module: str) -> AsyncIterator[None]:
-        """Wait for a turn, and keep it while the block runs."""
         name = module.rpartition(".")[2]
         description = f"the child process {name} waits for {' or '.join(self._modules[: self._jobs])}"
         self._modules.append(name)
@@ -116,7 +114,6 @@ async def run(
 
 
 async def result_of(process: ChildProcess) -> ProcessResult:
-    """Read the rest of a process's output, and wait for its end."""
     (line, rest), error = await asyncio.gather(_read_output(process.stdout), process.stderr.read())
     code = await process.wait()
     lines = error.decode("utf-8", "backslashreplace").strip().splitlines()
@@ -176,7 +173,6 @@ def start_now(
 
 @asynccontextmanager
 async def _start_by_loop(command: Sequence[str], options: dict[str, Any]) -> AsyncIterator[ChildProcess]:
-    """Start a process, and kill it if it still runs at the end of the block."""
     process = await asyncio.create_subprocess_exec(*command, **options)
     assert process.stdin is not None
     assert process.stdout is not None
@@ -286,7 +282,6 @@ def _reading(pipe: IO[bytes]) -> Iterator[asyncio.StreamReader]:
 
 
 async def _read_output(output: asyncio.StreamReader) -> tuple[bytes, bytes]:
-    """Return the first line and the rest."""
     return await output.readline(), await read_up_to(output, sys.maxsize)
 
 

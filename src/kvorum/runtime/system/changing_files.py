@@ -49,7 +49,6 @@ class FileSource[T]:
 
     @property
     def is_due(self) -> bool:
-        """Whether the files have to be checked before `latest` is used."""
         now = asyncio.get_running_loop().time()
         return bool(self._files) and now - self._looked_at >= TLS_FILES_CHECK_SECONDS
 

@@ -28,7 +28,6 @@ class NoInterpreterError(OSError):
 
 
 def is_frozen() -> bool:
-    """Return whether the program is one executable together with Python."""
     return bool(getattr(sys, "frozen", False)) or _is_of_nuitka()
 
 
@@ -71,11 +70,7 @@ def search_path() -> list[str]:
 
 
 def module_command(module: str) -> list[str]:
-    """Return the command that runs a module.
-
-    Raises:
-        NoInterpreterError: There is no such command.
-    """
+    """Return the command that runs a module. Raises NoInterpreterError."""
     if not is_frozen():
         command = [python(), *options()]
         if sys.flags.ignore_environment:  # PYTHONPATH cannot tell the child where Kvorum is

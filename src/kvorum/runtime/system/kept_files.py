@@ -81,14 +81,12 @@ class _Release:
             return False
 
     def read(self, path: str) -> bytes:
-        """Return the content that a file had when it was kept."""
         descriptor, offset, size = self.files[path][0]
         return os.pread(descriptor, size, offset)
 
     def find_spec(
         self, name: str, path: Sequence[str] | None, _target: ModuleType | None = None
     ) -> machinery.ModuleSpec | None:
-        """Return how to load a kept module, or None for another one."""
         if (home := self.homes.get(name.partition(".")[0])) is None:
             return None
         base = f"{home}/{name.replace('.', '/')}"
@@ -142,8 +140,6 @@ class _SourceLoader(machinery.SourceFileLoader):
 
 @final
 class _ExtensionLoader(machinery.ExtensionFileLoader):
-    """Loads a kept extension module."""
-
     def create_module(self, spec: machinery.ModuleSpec) -> ModuleType:
         if _kept[0].is_installed(self.path):
             with suppress(ImportError):  # it has just been removed

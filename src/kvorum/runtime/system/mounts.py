@@ -61,7 +61,6 @@ def missing_mount(paths: Sequence[Path], root: Path = Path("/")) -> str:
 
 
 def _declared(root: Path) -> dict[Path, Path]:
-    """Return the host's mount points, each with the file or folder that declares it."""
     found: dict[Path, Path] = {}
     for folder in _UNIT_FOLDERS:
         with suppress(OSError):

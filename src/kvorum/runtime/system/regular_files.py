@@ -20,11 +20,7 @@ _READING_PIPE: Final = threading.Lock()
 
 
 def check_regular(path: str) -> None:
-    """Check that a path leads to a regular file.
-
-    Raises:
-        OSError: it does not, or there is no such file.
-    """
+    """Check that a path leads to a regular file. Raises OSError."""
     mode = os.stat(path).st_mode
     if stat.S_ISDIR(mode):
         raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), path)

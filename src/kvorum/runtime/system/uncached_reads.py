@@ -24,10 +24,7 @@ _O_DIRECT: Final[int] = getattr(os, "O_DIRECT", 0)
 def find_bad_block(path: str, has_read: Callable[[int], None]) -> str:
     """Return the first fault of the disk below a file, or "". Another process may write the file meanwhile.
 
-    ``has_read`` gets the size of each piece. Without direct I/O, nothing is read.
-
-    Raises:
-        OSError: the file cannot be opened.
+    ``has_read`` gets the size of each piece. Without direct I/O, nothing is read. Raises OSError.
     """
     if not _O_DIRECT:
         return ""

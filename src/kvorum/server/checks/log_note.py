@@ -40,7 +40,6 @@ class LogNote(NamedTuple):
 
     @property
     def least(self) -> LogEnd:
-        """The furthest position up to which the log was durable."""
         return max(self.end, self.synced, key=lambda end: (end.sequence, end.offset))
 
 

@@ -191,7 +191,6 @@ class Replica:
         return result
 
     def digest(self) -> dict[str, str]:
-        """Return checksums of the store's tables."""
         return digest(self.store)
 
     def check_invariants(self) -> None:

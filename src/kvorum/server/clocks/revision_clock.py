@@ -111,7 +111,6 @@ class RevisionClock:
         )
 
     def _new_span(self, last: int) -> tuple[int, int]:
-        """Return the times of the revisions that have no row yet, up to one of them."""
         now, before = self._read_clock(), self._begun_at or self.confirmed
         latest_ms = now.time_of(self._applied_at if self._applied_revision == last else now)
         return min(now.time_of(before) if before else self._stopped_ms, latest_ms), latest_ms
@@ -194,7 +193,6 @@ class RevisionClock:
                 self.confirmed = asked
 
     def _read_clock(self) -> ClockReading:
-        """Return the present, and notice a step of the clock."""
         now = self.wall.read()
         step_ms, self._offset = now.offset - self._offset, now.offset
         if step_ms:
@@ -203,7 +201,6 @@ class RevisionClock:
         return now
 
     def _note(self) -> None:
-        """Add a row if there are new revisions."""
         self._read_clock()
         self._add_row(self._node.store.revision)
         self._save()
@@ -225,7 +222,6 @@ class RevisionClock:
                 self._saved = len(self._times)
 
     def _write(self, rows: RevisionTimes, steps: list[SeenStep] | None) -> None:
-        """Append rows, or replace both files."""
         if steps is None:
             self._file.append(rows)
         else:

@@ -85,7 +85,6 @@ class RevisionTimes:
         return copied
 
     def rows_up_to(self, revision: int) -> int:
-        """Return how many rows have this revision or an older one."""
         return bisect_right(self._revisions, revision)
 
     def span_of(self, revision: int) -> tuple[int, int]:

@@ -55,7 +55,6 @@ class WallClock:
         self._settles_at = -inf
 
     def read(self) -> ClockReading:
-        """Return the present."""
         now, wall_ms = self._monotonic(), int(1000 * self._wall())
         if abs(wall_ms - 1000 * now - self._offset) > limits.CLOCK_TOLERANCE_MS:
             now, wall_ms = self._read_both()

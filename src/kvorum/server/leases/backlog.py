@@ -37,7 +37,6 @@ class _LastIndexes:
         """The last entry that was searched."""
 
     def get(self, number: int, lease_id: int) -> int:
-        """Return the index, or 0."""
         return self._indexes.get((number, lease_id), 0)
 
     def note(self, index: int, number: int, lease_id: int) -> None:
@@ -46,7 +45,6 @@ class _LastIndexes:
         self._indexes.move_to_end((number, lease_id))
 
     def forget(self, applied: int) -> None:
-        """Remove the entries that are applied."""
         while self._indexes and next(iter(self._indexes.values())) <= applied:
             self._indexes.popitem(last=False)
 

@@ -91,13 +91,11 @@ class LeaseClock:
         return max(min(now, pause_began), now - self._budget_seconds) - self._behind_seconds
 
     def pause(self) -> None:
-        """Note that a long entry begins."""
         now = self._entry_began = self._timers.time()
         refilled = self._budget_seconds + (now - self._refilled_at) * LEASE_PAUSE_SHARE
         self._budget_seconds, self._refilled_at = min(refilled, LEASE_PAUSE_BUDGET_SECONDS), now
 
     def resume(self) -> None:
-        """Note that the long entry has ended."""
         began = self._entry_began
         if began is not None:
             late = self._timers.time() - began - LEASE_PAUSE_AFTER_SECONDS
@@ -179,13 +177,11 @@ class Leases:
         self.queries.interrupt()
 
     def choose_id(self) -> int:
-        """Return an ID for a lease whose client did not choose one."""
         return choose_id(self._next_id, self.lessor.__contains__)
 
     # --- expiry and checkpoints ---------------------------------------------------------------------------
 
     def begin_term(self) -> None:
-        """Start the expiry, because this member has become the leader."""
         self.lessor.promote(self._election_seconds, self.clock.time())
 
     def propose_due(self, now: float) -> None:
@@ -210,7 +206,6 @@ class Leases:
             self._propose_as_leader(batch)
 
     def _revocations(self, expired: list[int]) -> list[tuple[int, bytes, Done]]:
-        """Return the proposals for those expired leases that need one now."""
         self._postponed = {
             one: index for one, index in self._postponed.items() if self.lessor.has_expired(one)
         }
@@ -368,7 +363,6 @@ class Leases:
         return LeaseTimeToLiveResponse(ID=lease_id, TTL=max(left.remaining, 0), grantedTTL=left.granted)
 
     def has_long_response(self, lease_id: int) -> bool:
-        """Return whether the keys of a lease should be described in steps."""
         attached = self.lessor.attached(lease_id)
         return len(attached) > STEP_KEYS or sum(map(len, attached)) > STEP_BYTES
 

@@ -28,5 +28,4 @@ class RenewalBudget(Pool):
         return max(1, min(room // 4, KEEPALIVES_PER_WRITE))
 
     def spend(self, client: object, renewals: int) -> AbstractContextManager[None]:
-        """Count a batch of renewals until the block ends."""
         return self.reserve(renewals - 1, client)

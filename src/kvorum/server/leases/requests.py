@@ -72,7 +72,6 @@ class LeaseRequests[T]:
         return self.answer(lease_ids) if self.can_answer(lease_ids, sender) else None
 
     async def answer_as_leader(self, lease_ids: list[int]) -> Results[T]:
-        """Return the results if a majority confirms this member as the leader."""
         return self.answer(lease_ids) if await self.confirm() else None
 
     def add(self, lease_ids: list[int], answered: Answered[T]) -> None:

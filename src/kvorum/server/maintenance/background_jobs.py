@@ -194,7 +194,6 @@ class CompactionTimes:
         """How many revisions the store had compacted when the running compaction began."""
 
     def run(self, store: Store, clock: Callable[[], float], seconds: float, batch: int) -> bool:
-        """Run one slice. Returns True if nothing is left to compact."""
         finished = store.compactions.finished_revision
         began = clock()
         if self._began is None:

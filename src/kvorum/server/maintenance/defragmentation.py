@@ -137,7 +137,6 @@ class Defragmenter:
             self.on_change(False)
 
     async def _report(self) -> EtcdError | None:
-        """Defragment and log it. Returns the error for the clients, or None."""
         if self.on_change is not None:
             self.on_change(True)
             await pause(self._timers, limits.HASH_POLL_SECONDS)  # clients learn of it before the work begins
@@ -207,7 +206,6 @@ class Defragmenter:
             thread.shutdown(wait=False)
 
     async def _copy(self, work: Defragmentation, hold: Hold, path: str, niceness: int) -> None:
-        """Let a process copy the committed state."""
         backend = self._store.backend
         if failpoint.enabled:
             failpoint.hit_or_fail("defragOpenFileError")
@@ -241,7 +239,6 @@ class Defragmenter:
     async def _catch_up(
         self, work: Defragmentation, hold: Hold, path: str, thread: ThreadPoolExecutor
     ) -> None:
-        """Write the later changes to the copy, and put it in place."""
         backend, loop = self._store.backend, asyncio.get_running_loop()
         copy = await loop.run_in_executor(thread, DatabaseCopy, path, backend, work.last_revision)
         taken: list[Change] = []

@@ -22,8 +22,6 @@ PATH: Final = "/members/care"
 @final
 @dataclass(frozen=True)
 class Note:
-    """One member's answer."""
-
     member_id: int
     priority: int = 0
     """The member's ``--leader-priority``, or 0 while it should not lead."""
@@ -73,7 +71,6 @@ class PeerNotes:
         self._timeout_seconds: Final = timeout_seconds
 
     async def of_all(self, members: Sequence[MemberInfo]) -> list[Note]:
-        """Return the notes of those members that answer."""
         return [note for note in await asyncio.gather(*map(self.of, members)) if note is not None]
 
     async def of(self, member: MemberInfo) -> Note | None:

@@ -46,8 +46,6 @@ class PeerRequests(PeerHttpClient, Protocol):
 @final
 @dataclass(frozen=True, slots=True)
 class PeerHash:
-    """A member's hash of all keys up to the requested revision."""
-
     member: MemberInfo
     hash: int
     compact_revision: int

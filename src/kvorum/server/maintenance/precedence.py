@@ -71,7 +71,6 @@ class Hold:
         """Called when the job must give way. A job sets it if its next ``check`` may be far off."""
 
     def check(self) -> None:
-        """Raise GaveWayError if the job must give way."""
         if self.must_give_way:
             raise GaveWayError
 
@@ -157,7 +156,6 @@ class Precedence:
 
     @property
     def must_hurry(self) -> bool:
-        """Whether a compaction waits for a job."""
         return any(hold in self._waits for hold in self._holds)
 
     @property

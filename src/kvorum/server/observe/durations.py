@@ -31,7 +31,6 @@ class Durations:
         self.by_labels: Final[dict[Labels, Histogram]] = {}
 
     def observe(self, labels: Labels, seconds: float, count: int = 1) -> None:
-        """Count some requests that took equally long."""
         found = self.by_labels.get(labels)
         if found is None:
             found = self.by_labels[labels] = histogram(self._name)
@@ -147,7 +146,6 @@ class RequestTimes:
         self.durations: Final = Durations("etcd_server_request_duration_seconds")
 
     def arrived(self, number: int) -> Arrivals:
-        """Return the group of a request that has just arrived."""
         found = self._arrivals.get(number)
         if found is None:
             found = self._arrivals[number] = Arrivals(number, self._clock())
@@ -158,7 +156,6 @@ class RequestTimes:
         self._arrivals.clear()
 
     def observe_answered(self) -> None:
-        """Observe the requests that were answered since the last call."""
         if self.answered:
             now = self._clock()
             for group in self.answered:
@@ -167,7 +164,6 @@ class RequestTimes:
             self.answered.clear()
 
     def observe_failed(self, group: Arrivals) -> None:
-        """Observe one request that has timed out."""
         self.durations.observe(("false", type_of(group.number)), self._clock() - group.began)
 
 
@@ -193,7 +189,6 @@ class RangeTimes:
         """The same for small transactions that only read."""
 
     def run(self, read_all: Callable[[], None]) -> None:
-        """Read a group of ranges."""
         began = time.perf_counter()
         read_all()
         if self.answered:
@@ -214,8 +209,6 @@ class RangeTimes:
 
 @final
 class WatchTimes:
-    """Measures how long it takes to write the responses that are ready for one client."""
-
     __slots__ = ("control", "per_response", "total")
 
     def __init__(self) -> None:
@@ -227,7 +220,6 @@ class WatchTimes:
         )
 
     def observe(self, seconds: float, events: int) -> None:
-        """Observe responses that were written together, with this many events."""
         self.total.observe(seconds)
         self.per_response.observe(seconds / events)
 
@@ -255,7 +247,6 @@ def log_slow_apply(
     response: str,
     error: object,
 ) -> None:
-    """Write etcd's line for a slow request."""
     fields: dict[str, object] = {
         "took": Duration(round(seconds * SECOND)),
         "expected-duration": Duration(round(expected_seconds * SECOND)),

@@ -59,7 +59,6 @@ class EntryText:
 
 
 def text_of_entry(request_id: bytes, number: int, body: bytes, identity: bytes) -> str:
-    """Describe a log entry, as ``requests.decode`` returns it."""
     header = f"ID:{read_varint(request_id, 0)[0]}"
     user = decode_identity(identity)
     if user.username:
@@ -108,7 +107,6 @@ def _text_of_op(operation: RequestOp) -> str:
 
 
 def _fields(message: Message) -> Iterator[str]:
-    """Yield the fields that are set as ``name:value``."""
     for field, content in message.ListFields():
         if field.full_name in _SIZE_ONLY:
             yield f"{field.name.lower()}_size:{len(content)}"

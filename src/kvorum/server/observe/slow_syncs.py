@@ -15,8 +15,6 @@ from kvorum.server.observe.timeline import Spans
 
 @final
 class SlowSync(NamedTuple):
-    """A slow sync."""
-
     ended: float
     seconds: float
     whole_wait: float
@@ -44,7 +42,6 @@ class SlowSyncs:
         )
 
     def observe(self, seconds: float) -> None:
-        """Count a sync that has just ended."""
         self._observe_all(seconds)
         if seconds <= SLOW_SYNC_SECONDS:
             return

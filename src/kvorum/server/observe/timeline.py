@@ -54,7 +54,6 @@ class Timeline:
         self._marked_at = self._read_at = -1.0
 
     def mark(self, now: float, appended: int, synced: int, committed: int) -> None:
-        """Record the state of the log."""
         if now - self._marked_at < MERGED_SECONDS:
             self.marks[-1] = (self._marked_at, appended, synced, committed)
         else:
@@ -62,7 +61,6 @@ class Timeline:
             self.marks.append((now, appended, synced, committed))
 
     def confirm_reads(self, asked: float, index: int) -> None:
-        """Record that Raft has confirmed a batch of reads."""
         now = self._clock()
         if now - self._read_at < MERGED_SECONDS:
             self.reads[-1] = (asked, now, index)

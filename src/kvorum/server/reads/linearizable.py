@@ -316,7 +316,6 @@ class LinearizableReads:
             self._fail_batch(asked, errors.ERR_TIMEOUT())
 
     def fail_all(self, error: errors.EtcdError) -> None:
-        """Answer ``error`` to every waiting read, because the member stops."""
         batches = [*self._confirmed, *([self._asked] if self._asked is not None else [])]
         self._confirmed.clear()
         self._asked = None

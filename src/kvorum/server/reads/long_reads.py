@@ -60,8 +60,6 @@ class LongRead(Protocol):
 
 @final
 class _Awaited[T]:
-    """A long read whose result a coroutine awaits."""
-
     request_bytes: Final = 0  # the coroutine may count it
 
     def __init__(self, client: object, begin: Callable[[], Steps[T]], reads: LongReads) -> None:
@@ -95,7 +93,6 @@ class _Awaited[T]:
         return self.value.done()
 
     def restart(self) -> None:
-        """Discard the data read so far; the next step starts from the beginning."""
         steps, self._steps = self._steps, None
         if steps is not None:
             steps.close()
@@ -130,7 +127,6 @@ class _Slots:
         return bool(self._running)
 
     def add(self, read: LongRead) -> None:
-        """Give a read a slot, or let it wait for one."""
         client = read.client
         if client not in self._running and len(self._running) < (1 if self._pool.is_full else self._count):
             self._running[client] = read, 0
@@ -154,14 +150,12 @@ class _Slots:
             self._leave(read)
 
     def _fill(self) -> None:
-        """Give a free slot to the client that has waited longest and has no slot."""
         for client in self.waiting.queues:
             if client not in self._running:
                 self._running[client] = self.waiting.pop_of(client), 0
                 return
 
     def clear(self) -> list[LongRead]:
-        """Remove and return all reads."""
         reads = [read for read, _ in self._running.values()]
         self._running.clear()
         return reads + self.waiting.clear()
@@ -281,7 +275,6 @@ class LongReads:
             self._lanes.long.later(self, self._run_slot)
 
     def _run_slot(self) -> bool:
-        """Run the next step of a read with a slot. Returns whether more are left."""
         first, second = self._next
         if first or second:
             self._next = second, first

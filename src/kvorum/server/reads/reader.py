@@ -23,8 +23,6 @@ from kvorum.storage.mvcc.view import ReadView
 @final
 @dataclass(kw_only=True)
 class Reader:
-    """Gives views of the store, and waits until they are up to date."""
-
     store: Store
     linearizable: LinearizableReads
     long_reads: LongReads
@@ -35,7 +33,6 @@ class Reader:
 
     @property
     def revision(self) -> int:
-        """The store's revision, which is the revision of the last applied write."""
         return self.store.revision
 
     def view(self) -> ReadView:
@@ -48,7 +45,6 @@ class Reader:
         return self.store.paused and self.store.head >= 0
 
     def wait_for_lease_keys(self) -> Steps[None]:
-        """Wait until the leases have the keys of the store's revision."""
         while self.is_finishing_write:
             yield
 

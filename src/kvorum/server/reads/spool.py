@@ -235,7 +235,6 @@ class Spool:
         self.reserved_bytes += size
 
     def unreserve(self, size: int) -> None:
-        """Undo ``reserve``."""
         self.reserved_bytes -= size
 
     def _no_room(self, cause: str, size: int, file_bytes: int) -> EtcdError:
@@ -443,7 +442,6 @@ class Spool:
         return piece
 
     def _allocate(self, count: int) -> list[int]:
-        """Return the offsets of ``count`` blocks, in ascending order."""
         with self._lock:
             self.used_bytes += count * _BLOCK_BYTES
             offsets = sorted([self._free.pop() for _ in range(min(count, len(self._free)))])

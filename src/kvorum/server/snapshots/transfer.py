@@ -307,7 +307,6 @@ class SnapshotSource:
 
     @property
     def is_full(self) -> bool:
-        """Whether ``open`` would refuse another snapshot."""
         return self._clients.outgoing >= MAX_OUTGOING_SNAPSHOTS
 
     async def open_for_member(self, *, v2_keys: bool = True, direct: bool = False) -> ExportedSnapshot:
@@ -361,7 +360,6 @@ class SnapshotSource:
         return snapshot
 
     def _export_bytes(self) -> int:
-        """Estimate the size of an export."""
         backend = self._store.backend
         return backend.size_in_use + _MORE_BYTES_PER_RECORD * backend.count_records()
 
@@ -407,7 +405,6 @@ class SnapshotSource:
         return ExportedSnapshot(exported, v2, pieces, partial(_close_in_thread, file))
 
     async def _export_records(self, v2_form: str) -> ExportedSnapshot:
-        """Start the process that streams the records, and read what it writes before them."""
         module = "kvorum.storage.snapshot.export_records"
         applied = self._store.revision, self._store.applied.index
         async with AsyncExitStack() as running:
@@ -534,7 +531,6 @@ class SnapshotSink:
         return True
 
     def has(self, index: int) -> bool:
-        """Return whether a database is ready to be installed for the snapshot at ``index``."""
         return index in self._prepared
 
     def discard(self, index: int) -> None:
@@ -578,7 +574,6 @@ class SnapshotSink:
         self._schedule_cleanup()
 
     def _drop_stale(self) -> None:
-        """Discard the databases that are not newer than the store."""
         for index in [index for index in self._prepared if index <= self._store.applied.index]:
             self.discard(index)
 
@@ -649,7 +644,6 @@ class SnapshotSink:
         return _ReceivedStore(database, loaded[0])
 
     async def _write(self, path: str, pieces: AsyncIterator[bytes]) -> int:
-        """Write the pieces to a file, and return the total number of bytes."""
         total = 0
         with await self._in_thread(FileIO, path, "w") as file:
             async for piece in _gathered(pieces):
@@ -674,8 +668,6 @@ class SnapshotSink:
 @final
 @dataclass(frozen=True, slots=True)
 class _ReceivedStore:
-    """A database that can be installed, and what was loaded from it."""
-
     database: PreparedStore
     loaded: LoadedState
 
@@ -711,7 +703,6 @@ def _load_tree(store: Store) -> LoadedTree:
 
 
 async def _gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Yield the same bytes in pieces of about SNAPSHOT_WRITE_BYTES."""
     waiting: list[bytes] = []
     size = 0
     async for piece in pieces:

@@ -45,8 +45,6 @@ _VERSION: Final = re.compile(rf"{_NUMBER}\.{_NUMBER}\.{_NUMBER}(?:-{_SUFFIX})?(?
 @final
 @dataclass(frozen=True, order=True)
 class Version:
-    """A release; versions are compared number by number."""
-
     major: int
     minor: int
     patch: int = 0
@@ -56,7 +54,6 @@ class Version:
 
     @property
     def of_cluster(self) -> Version:
-        """The version without its patch number."""
         return Version(self.major, self.minor)
 
     @property
@@ -150,18 +147,13 @@ def next_version(agreed: str | None, smallest: Version | None, target: str | Non
 
 
 def have_release(versions: Mapping[int, MemberVersions | None], release: Version) -> bool:
-    """Return whether all members run the same release, apart from its patch number."""
     return all(
         said is not None and parse_version(said.server).of_cluster == release for said in versions.values()
     )
 
 
 def check_not_older(agreed: str | None) -> None:
-    """Check that this member supports the cluster version in its data.
-
-    Raises:
-        OldReleaseError: it does not.
-    """
+    """Check that this member supports the cluster version in its data. Raises OldReleaseError."""
     if agreed is not None and LOCAL_VERSION.of_cluster < parse_version(agreed):
         raise OldReleaseError(
             f"invalid downgrade; server version {ETCD_VERSION} is lower than determined cluster version"
@@ -256,7 +248,6 @@ class VersionMonitor:
             _wake(self._wake)
 
     async def run(self) -> None:
-        """Check the version periodically until cancelled."""
         while True:
             if not self._due:
                 self._wake = asyncio.get_running_loop().create_future()

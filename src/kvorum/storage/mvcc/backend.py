@@ -151,7 +151,6 @@ class Table:
         backend.note_changes(1, len(key) + len(value) + (0 if is_adjacent else backend.change_bytes))
 
     def delete(self, key: bytes) -> bool:
-        """Remove a key; return False if it did not exist."""
         self.flush()
         backend = self._backend
         if backend.changed is not None:
@@ -185,7 +184,6 @@ class Table:
 
     @property
     def size_bytes(self) -> int:
-        """The size of the table's pages."""
         self.flush()
         file, txn, db = self._backend.file, self._backend.txn, self._records.db
         return file.stat(txn, db, "psize") * file.stat(txn, db, *_PAGE_COUNTERS)
@@ -352,7 +350,6 @@ class Backend:
         """The key table."""
 
     def _open(self, map_bytes: int, synced: bool) -> None:
-        """Open the file and its tables, and commit what it lacks."""
         self._env: lmdb.Environment = open_file(self.path, map_size=map_bytes, sync=synced)
         self._map_bytes: int = map_bytes
         self._page_bytes: int = int(self._env.stat()["psize"])
@@ -486,7 +483,6 @@ class Backend:
         return self.file.stat(self.txn, self.keys.db, "entries")
 
     def note_changes(self, operations: int, size_bytes: int) -> None:
-        """Count changes that were written into the open transaction."""
         self.pending += operations
         self.pending_bytes += size_bytes
 
@@ -505,7 +501,6 @@ class Backend:
 
     @property
     def has_failed(self) -> bool:
-        """Whether commits are refused."""
         return self._failure is not None
 
     @property
@@ -637,7 +632,6 @@ class Backend:
 
     @property
     def map_bytes(self) -> int:
-        """Address space of the map."""
         return self._map_bytes
 
     @property
@@ -648,7 +642,6 @@ class Backend:
         return self._measured[1]
 
     def _size_of(self, tables: Iterable[_Database]) -> int:
-        """Return the bytes of the pages of some tables, and of the file's own pages."""
         return (2 + sum(map(self._pages_of, (None, *tables)))) * self._page_bytes
 
     def _pages_of(self, table: _Database | None) -> int:
@@ -718,7 +711,6 @@ class BackendSnapshot:
 
     @property
     def tables(self) -> list[bytes]:
-        """Names of the tables, in order."""
         return sorted(self._tables)
 
     def chunk(self, table: bytes, after: bytes, limit: int) -> list[tuple[bytes, bytes]]:

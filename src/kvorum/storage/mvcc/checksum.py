@@ -28,7 +28,6 @@ def start_of(table: bytes) -> int:
 
 
 def seal(table: bytes, key: bytes, value: bytes) -> bytes:
-    """Return what LMDB stores for a value."""
     return value + pack_checksum(crc32c(value, crc32c(key, start_of(table))))
 
 

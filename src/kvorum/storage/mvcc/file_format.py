@@ -111,7 +111,6 @@ def _digests_in(path: str, version: bytes | None, stored: bytes | None) -> dict[
 
 
 def parse_digests(value: bytes) -> dict[bytes, int]:
-    """Return the digest of each table from the verified value of ``DIGESTS_KEY``."""
     digests: dict[bytes, int] = {}
     at = 1
     while at < len(value):

@@ -217,18 +217,15 @@ class KeyIndex:
         return len(self._live) > 0
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the key's current packed revision, None if the key does not exist."""
         state = self._head.parts[hash(key) & MASK].get(key)
         if state is None or len(state) == REVISION_BYTES:
             return state
         return state[:REVISION_BYTES]
 
     def state(self, key: bytes) -> bytes | None:
-        """Return the key's current state, None if the key does not exist."""
         return self._head.parts[hash(key) & MASK].get(key)
 
     def count(self, key: bytes, end: bytes | None) -> int:
-        """Return how many keys of the range exist now."""
         return self._live.count(key, end)
 
     def keys(self, key: bytes, end: bytes | None, limit: int = 0) -> list[bytes]:
@@ -236,7 +233,6 @@ class KeyIndex:
         return self._live.page(key, end, limit)
 
     def revisions(self, keys: Iterable[bytes]) -> list[bytes]:
-        """Return the packed revisions of keys that exist now."""
         return [state if len(state) == 12 else state[:12] for state in self._head.values_of(keys)]
 
     def states(self, keys: Iterable[bytes]) -> list[bytes]:
@@ -329,7 +325,6 @@ class KeyIndex:
         return count
 
     def existing_at(self, keys: Iterable[bytes], bound: bytes) -> list[bytes]:
-        """Return the newest revision before the bound of each key that existed then."""
         return [found for found in self.newest_at(keys, bound) if found is not None]
 
     def newest_at(self, keys: Iterable[bytes], bound: bytes) -> Iterator[bytes | None]:

@@ -56,7 +56,6 @@ class KeyLog:
         self._forgotten = max(self._forgotten, revisions[-REVISION_BYTES:])
 
     def forget_before(self, bound: bytes) -> None:
-        """Remove the parts that end before the bound."""
         if self._revisions and self._revisions[-1] < bound:
             self._end_part()
         while self._parts and self._parts[0][0][-REVISION_BYTES:] < bound:
@@ -80,5 +79,4 @@ class KeyLog:
 
 
 def count_within(keys: tuple[bytes, ...], start: bytes, end: bytes | None) -> int:
-    """Return how many of the keys are in [start, end)."""
     return len([key for key in keys if key >= start and (end is None or key < end)])

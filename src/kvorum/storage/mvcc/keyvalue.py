@@ -81,7 +81,6 @@ def key_of_stored(stored: bytes) -> bytes:
 
 
 def key_end(kv: bytes) -> int:
-    """Return the offset after the key of a serialized KeyValue that has a key."""
     length, at = read_varint(kv, 1)
     return at + length
 
@@ -107,7 +106,6 @@ _match_creation: Final = re.compile(rb"\x10%b\x18\1\x20\x01" % _VARINT).match
 
 
 def is_creation(kv: bytes) -> bool:
-    """Return whether a put created its key."""
     return _match_creation(kv, kv[1] + 2 if kv[1] < 0x80 else key_end(kv)) is not None
 
 
@@ -214,7 +212,6 @@ def parse_after_key(kv: bytes, at: int, end: int) -> tuple[int, int, int, int, i
 
 
 def without_value(kv: bytes) -> bytes:
-    """Return a put without its value (``keys_only``)."""
     found = _skip_revisions(kv, kv[1] + 2) if kv and kv[0] == _KEY and kv[1] < 0x80 else None
     at = (found or _revisions_of(kv)).end()
     if at == len(kv) or kv[at] != _VALUE:

@@ -185,7 +185,6 @@ class TableRecords:
         return None if stored is None else self._value(key, stored)
 
     def require(self, txn: lmdb.Transaction[bytes], key: bytes) -> bytes:
-        """Return the value of a key that the index names."""
         try:
             stored = txn.get(key, None, self.db)
         except lmdb.Error as error:
@@ -195,7 +194,6 @@ class TableRecords:
         return self._value(key, stored)
 
     def last_key(self, txn: lmdb.Transaction[bytes]) -> bytes:
-        """Return the key of the last record, or b"" if there is none."""
         try:
             cursor = txn.cursor(self.db)
             return self._intact_key(cursor) if cursor.last() else b""

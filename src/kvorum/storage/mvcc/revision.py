@@ -30,7 +30,6 @@ pack_revision: Final = _REVISION.pack
 
 
 def revision(main: int, sub: int, tombstone: bool = False) -> bytes:
-    """Pack a revision."""
     return _REVISION.pack(main, sub << 1 | tombstone)
 
 
@@ -44,7 +43,6 @@ def sub_of(packed: bytes | bytearray) -> int:
 
 
 def is_tombstone(packed: bytes | bytearray) -> bool:
-    """Return whether a packed revision is a deletion."""
     return packed[11] & 1 == 1
 
 
@@ -54,7 +52,6 @@ def after_main(main: int) -> bytes:
 
 
 def etcd_key(packed: bytes) -> bytes:
-    """Return a revision in the form of etcd's ``key`` bucket."""
     if not (packed[8] or packed[9] or packed[10]):
         return packed[:8] + _ETCD_ENDS[packed[11]]
     main, rest = _REVISION.unpack_from(packed)
@@ -64,11 +61,7 @@ def etcd_key(packed: bytes) -> bytes:
 
 
 def from_etcd_key(key: bytes) -> bytes:
-    """Return a packed revision from etcd's form.
-
-    Raises:
-        ValueError: the bytes are not a revision, or it is too large.
-    """
+    """Return a packed revision from etcd's form. Raises ValueError."""
     if len(key) == 17 and key.endswith(b"_\0\0\0\0\0\0\0\0") and key[0] == 0:
         return key[:8] + b"\0\0\0\0"
     tombstone = len(key) == 18 and key[17:] == b"t"

@@ -26,14 +26,12 @@ class RevisionList:
         """Revisions after all others, which a writer adds without a call."""
 
     def pack(self) -> None:
-        """Move the appended revisions into parts, where they take less memory."""
         if self.appended:
             data = b"".join(self._parts[-1:] + self.appended)
             self._parts[-1:] = _split(data)
             self.appended.clear()
 
     def following(self, start: bytes, count: int) -> bytes:
-        """Return up to ``count`` revisions from ``start`` on, concatenated."""
         number, size = self._part_of(start), count * REVISION_BYTES
         found = b""
         while number < len(self._parts) and len(found) < size:
@@ -43,7 +41,6 @@ class RevisionList:
         return found[:size]
 
     def add(self, packed: bytes) -> None:
-        """Add a revision at any place, unless it is listed."""
         following = self.following(packed, 1)
         if not following:
             self.appended.append(packed)
@@ -75,7 +72,6 @@ def _split(data: bytes) -> list[bytes]:
 
 
 def _without(data: bytes, revisions: list[bytes]) -> bytes:
-    """Remove ascending revisions from concatenated ones."""
     run = b"".join(revisions)
     first = data.find(revisions[0])
     if first >= 0 and not first % REVISION_BYTES and data[first : first + len(run)] == run:
@@ -97,7 +93,6 @@ def _without(data: bytes, revisions: list[bytes]) -> bytes:
 
 
 def offset_in(part: bytes, start: bytes) -> int:
-    """Return the offset of the first revision of a part from ``start`` on."""
     low, high = 0, len(part) // REVISION_BYTES
     while low < high:
         middle = (low + high) // 2

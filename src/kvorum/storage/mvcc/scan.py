@@ -141,11 +141,7 @@ class Scan:
         return bool(self._unread)
 
     def read(self, limit: int = STEP_KEYS, most_bytes: int = STEP_BYTES) -> list[bytes]:
-        """Visit the next ``limit`` keys, fewer if their KeyValues reach ``most_bytes``; return the KeyValues.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
-        """
+        """Visit the next ``limit`` keys, fewer if their KeyValues reach ``most_bytes``; return the KeyValues."""
         revisions = self._unread or self.step(limit)
         if 0 < len(self._unread) < min(len(self.fetched), limit) and not self._at_end:
             revisions += self.step(limit - len(revisions))  # a short batch would be copied once more
@@ -194,11 +190,7 @@ class Scan:
         return kvs
 
     def step(self, limit: int = STEP_KEYS) -> list[bytes]:
-        """Visit the next ``limit`` keys; return the packed revisions of those that existed.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
-        """
+        """Visit the next ``limit`` keys; return the packed revisions of those that existed."""
         keys, index = self._next_keys(limit), self.store.index
         found = index.revisions(keys) if self._at_head else index.existing_at(keys, self._bound)
         self.seen += len(found)
@@ -209,9 +201,6 @@ class Scan:
 
         The step visits fewer keys if it has to read large KeyValues for them. The next call of this method
         continues with the others.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
         """
         self._check_replaced()
         index = self.store.index
@@ -242,11 +231,7 @@ class Scan:
         return keys
 
     def fetch(self, states: list[bytes]) -> list[bytes]:
-        """Return the KeyValues of states or packed revisions: all, or only the first ones if they are large.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
-        """
+        """Return the KeyValues of states or packed revisions: all, or only the first ones if they are large."""
         return self._fetch([state[:REVISION_BYTES] for state in states], STEP_BYTES)
 
     def _fetch(self, revisions: list[bytes], most_bytes: int) -> list[bytes]:
@@ -268,9 +253,6 @@ class Scan:
         Args:
             wanted: returns False for a record that may be left out, which saves its lookup in the index.
                 It also gets old and deleted KeyValues. ``seen`` does not count what is left out.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
         """
         if self._position is None:
             most = _RECORDS_PER_KEY * (self._count_now or 0)
@@ -297,11 +279,7 @@ class Scan:
         return found
 
     def count(self, limit: int = STEP_KEYS) -> Steps[int]:
-        """Count the keys of the whole range, ``limit`` per step. Call it before the first ``step``.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
-        """
+        """Count the keys of the whole range, ``limit`` per step. Call it before the first ``step``."""
         total = self._count_now
         if total is None or self.main != self.current:
             total = yield from self._count_before_changes(limit)
@@ -345,7 +323,6 @@ class Scan:
             raise StoreReplacedError
 
     def close(self) -> None:
-        """Allow compactions to continue."""
         if self._open:
             self._open = False
             self.store.compactions.unpin(self.main)

@@ -58,7 +58,6 @@ class Sorter[Item]:
             garbage.collect_young()
 
     def _end_run(self) -> None:
-        """Sort the run, and discard what exceeds the limit."""
         run, self._run = self._run, []
         run.sort(key=self._field, reverse=self._descending)
         if self._limit:
@@ -91,7 +90,6 @@ class Sorter[Item]:
             yield []
 
     def _merge(self) -> Iterator[list[Item]]:
-        """Yield parts that lie between cuts."""
         runs, field = self._runs, self._field
         total = sum(map(len, runs))
         stride = total // _SAMPLES + 1
@@ -141,7 +139,6 @@ class Sorter[Item]:
         yield kvs
 
     def _merged(self, begins: list[int], ends: list[int]) -> list[Item]:
-        """Merge one range of each run."""
         step = -1 if self._descending else 1
         kvs: list[Item] = []
         for run, begin, end in zip(self._runs, begins, ends, strict=True):

@@ -90,11 +90,7 @@ class Store:
     )
 
     def __init__(self, backend: Backend, with_keys: bool = True) -> None:
-        """Verify and load the contents of the backend. ``Store.open`` creates both.
-
-        Raises:
-            BackendError: a record is damaged, or the tables contradict each other.
-        """
+        """Verify and load the contents of the backend. ``Store.open`` creates both. Raises BackendError."""
         self.backend: Final = backend
         self.index: Final = KeyIndex()
         self.applied: Final = AppliedPosition(backend)
@@ -126,7 +122,6 @@ class Store:
         self._load_position(main_of(last) if last else 0)
 
     def _load_index(self, with_keys: bool) -> bytes:
-        """Load the keys, or only the last record. Returns its packed revision."""
         backend = self.backend
         start = b"" if with_keys else backend.keys.last_key(backend.txn)
         listed, batches = RevisionList(), backend.keys.batches(backend.txn, start, is_whole=with_keys)
@@ -164,9 +159,7 @@ class Store:
         stays on, and no single step takes long. With ``read_only``, the file stays as it is, unless the
         caller commits. Without ``synced``, commits do not wait for the disk. ``Backend`` explains
         ``member_sync``. Without ``with_keys``, only the last record is loaded, for a tool that reads no keys.
-
-        Raises:
-            BackendError: the file cannot be opened or contradicts itself.
+        Raises BackendError.
         """
         backend = Backend(
             path,
@@ -241,15 +234,10 @@ class Store:
 
     @property
     def dirty(self) -> bool:
-        """Whether there are uncommitted changes."""
         return self.backend.pending > 0 or self.applied.index != self.applied.written_index
 
     def commit(self) -> None:
-        """Commit everything applied so far, together with the consistent index.
-
-        Raises:
-            BackendError: the disk failed; see ``backend.py``.
-        """
+        """Commit everything applied so far, together with the consistent index. Raises BackendError."""
         assert not self._writing, "a commit inside a transaction"
         assert not self.paused, "a commit within a log entry"
         self.backend.commit()
@@ -258,7 +246,6 @@ class Store:
 
     @property
     def open_changes(self) -> int:
-        """The number of changes in the open transaction, or 0 without one."""
         return 0 if self._writing is None else len(self._writing.changes)
 
     def must_wait(self) -> bool:
@@ -270,10 +257,7 @@ class Store:
         """Commit what an unfinished transaction has written so far, if there is much to commit.
 
         ``index`` and ``term`` are those of the log entry before the transaction's. If the process dies, the
-        next start removes the part (``unfinished.py``). Returns whether it committed.
-
-        Raises:
-            BackendError: the disk failed.
+        next start removes the part (``unfinished.py``). Returns whether it committed. Raises BackendError.
         """
         writing = self._writing
         if writing is None or writing.size_bytes + self.backend.pending_bytes < COMMIT_PART_BYTES:
@@ -305,11 +289,7 @@ class Store:
         return False
 
     def close(self) -> None:
-        """Commit, unless a transaction is open, and close the database.
-
-        Raises:
-            BackendError: that commit failed.
-        """
+        """Commit, unless a transaction is open, and close the database. Raises BackendError."""
         if self.paused or self.backend.has_failed:  # the Raft log has the entries that are not committed
             self.backend.abandon()
             return
@@ -361,7 +341,6 @@ class Store:
         return None if found is None else self.record(found)
 
     def record(self, revision: bytes) -> bytes:
-        """Return the KeyValue of a packed revision that exists."""
         return self.backend.keys.require(self.backend.txn, revision)
 
     def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
@@ -415,7 +394,6 @@ class Store:
         return None if packed is None else self.record(packed)
 
     def fetch(self, revisions: list[bytes]) -> list[bytes]:
-        """Return the KeyValues of packed revisions that exist."""
         return [self.record(revision) for revision in revisions]
 
     # --- compaction and hashes ----------------------------------------------------------------------------
@@ -434,10 +412,7 @@ class Store:
         """Schedule the removal of what cannot be seen at or after a revision.
 
         ``Compactions.step`` does the work. Reads below the revision fail from now on.
-
-        Raises:
-            CompactedError: the revision is not above the last compaction's.
-            FutureRevisionError: the revision is above the current one.
+        Raises CompactedError or FutureRevisionError.
         """
         if revision <= self.compact_revision:
             raise CompactedError
@@ -471,14 +446,12 @@ class Store:
         return HashKvJob(self, max(revision, -1) or self.revision)
 
     def hash_kv(self, revision: int = 0) -> HashKvResult:
-        """Calculate a HashKV in one call (tools and tests)."""
         with self.hash_kv_job(revision) as job:
             while not job.step():
                 pass
             return job.result
 
     def hash_job(self) -> HashJob:
-        """Commit, and begin a hash of the whole database as committed."""
         if self.dirty:
             self.commit()
         return HashJob(self.backend)

@@ -42,7 +42,6 @@ type Sync = Callable[[int], None]
 
 
 def sync_data(handle: int) -> None:
-    """Make the contents of an open file durable."""
     sync_file(handle, data_only=True)
 
 
@@ -70,7 +69,6 @@ class SyncRecord:
 
     @property
     def handle(self) -> int:
-        """The open file, or -1 after ``close``."""
         return self._handle
 
     def of_newest_commit(self) -> bytes:

@@ -79,7 +79,6 @@ class Syncs:
 
     @property
     def is_deferred(self) -> bool:
-        """Whether a commit returns before it is durable."""
         return self._wake is not None
 
     def use(self, env: lmdb.Environment, file: SyncRecord | None) -> None:

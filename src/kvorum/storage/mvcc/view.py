@@ -140,7 +140,6 @@ class ReadView:
         self.store.compactions.unpin(self.revision)
 
     def _check(self) -> Store:
-        """Return the store if the view is still valid."""
         store = self.store
         if self.revision != store.revision:
             assert self._held, "a read view after a write"
@@ -155,11 +154,9 @@ class ReadView:
 
     @property
     def database_bytes(self) -> int:
-        """The size of the database at its last commit."""
         return self.store.backend.size
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the serialized KeyValue of a key, None if it does not exist."""
         store = self._check()
         if store.head == self.revision:
             return store.get(key)
@@ -201,13 +198,11 @@ class ReadView:
         return found[0] if found else key
 
     def small_range(self, key: bytes, range_end: bytes, limit: int) -> RangeResult | None:
-        """Call ``read_small_range`` for this view."""
         store = self._check()
         store.counters.ranges += 1
         return read_small_range(store, self.revision, key, range_end, limit)
 
     def scan(self, key: bytes, range_end: bytes, revision: int = 0, *, backwards: bool = False) -> Scan:
-        """Begin to read a range in steps."""
         store = self._check()
         store.counters.ranges += 1
         return Scan(store, self.revision, key, range_end, revision, backwards)
@@ -222,7 +217,6 @@ class ReadView:
         count_only: bool = False,
         keys_only: bool = False,
     ) -> RangeResult:
-        """Read as ``Store.range`` does, at this view's revision."""
         store = self._check()
         store.counters.ranges += 1
         return read_range(store, self.revision, key, range_end, limit, revision, count_only, keys_only)

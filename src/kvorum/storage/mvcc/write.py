@@ -79,11 +79,7 @@ class WriteTxn:
         return self.store.get(key)
 
     def put(self, key: bytes, value: bytes, lease: int = 0) -> bytes:
-        """Set a key; return its serialized KeyValue.
-
-        Raises:
-            BackendError: the database failed.
-        """
+        """Set a key; return its serialized KeyValue. Raises BackendError."""
         changes = self.changes
         main = self.main
         packed = pack_revision(main, len(changes) << 1)
@@ -174,22 +170,18 @@ class WriteTxn:
         self._index.tombstone(keys, revisions)
 
     def read_key(self, key: bytes, revision: int) -> bytes | None:
-        """Read as ``ReadView.read_key`` does, with this transaction's own changes."""
         self.ranges += 1
         return read_key(self.store, self.revision, key, revision) if revision else self.store.get(key)
 
     def small_range(self, key: bytes, range_end: bytes, limit: int) -> RangeResult | None:
-        """Call ``read_small_range`` with this transaction's own changes."""
         self.ranges += 1
         return read_small_range(self.store, self.revision, key, range_end, limit)
 
     def scan(self, key: bytes, range_end: bytes, revision: int = 0, *, backwards: bool = False) -> Scan:
-        """Begin a scan that includes this transaction's own changes."""
         self.ranges += 1
         return Scan(self.store, self.revision, key, range_end, revision, backwards)
 
     def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
-        """Read as ``Store.range`` does, with this transaction's own changes."""
         self.ranges += 1
         return read_range(self.store, self.revision, key, range_end, **options)
 
@@ -199,20 +191,14 @@ class WriteTxn:
         self.size_bytes = 0
 
     def end(self) -> int:
-        """Publish the changes; return the revision that is now current."""
         self.store.txn_ended(self)
         return self.store.revision
 
     def rollback(self) -> None:
-        """Undo all changes and end the transaction.
-
-        Raises:
-            BackendError: the database failed.
-        """
+        """Undo all changes and end the transaction. Raises BackendError."""
         finish(self.undo())
 
     def undo(self) -> Steps[None]:
-        """Do the work of ``rollback`` in steps."""
         try:
             yield from self._undo_changes()
         except Exception as error:  # the failure of the transaction has left a change half done

@@ -52,8 +52,6 @@ class BboltError(Exception):
 
 
 class Meta(NamedTuple):
-    """The content of a meta page."""
-
     page_bytes: int
     root: int
     freelist: int
@@ -78,11 +76,7 @@ def encode_meta(page: int, meta: Meta) -> bytes:
 
 
 def decode_meta(data: bytes) -> Meta:
-    """Decode and check a meta page.
-
-    Raises:
-        BboltError: the bytes are not a valid meta page.
-    """
+    """Decode and check a meta page. Raises BboltError."""
     if len(data) < META_BYTES:
         raise BboltError("truncated")
     content = data[PAGE_HEADER_BYTES : META_BYTES - _CHECKSUM.size]

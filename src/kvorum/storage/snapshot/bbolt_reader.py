@@ -84,7 +84,6 @@ class BboltReader:
 
     @property
     def buckets(self) -> list[bytes]:
-        """Names of the top-level buckets, in order."""
         return list(self._roots)
 
     def records(self, bucket: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -128,7 +127,6 @@ class BboltReader:
     # --- metas and the root ---------------------------------------------------------------------------------
 
     def _newest_meta(self) -> Meta:
-        """Return the valid meta page with the higher transaction."""
         found: list[Meta] = []
         try:
             found.append(decode_meta(self._map[:META_BYTES]))
@@ -158,7 +156,6 @@ class BboltReader:
         return meta
 
     def _read_roots(self) -> dict[bytes, bytes]:
-        """Return each bucket's root, as stored in the leaves of the root bucket."""
         roots: dict[bytes, bytes] = {}
         for flags, key, value in self._elements(BUCKET.pack(self.meta.root, 0), "the root"):
             if flags != BUCKET_ELEMENT:
@@ -173,7 +170,6 @@ class BboltReader:
     # --- trees ----------------------------------------------------------------------------------------------
 
     def _elements(self, root: bytes, name: str) -> Iterator[tuple[int, bytes, bytes]]:
-        """Yield the elements of a tree's leaves in order: (flags, key, value)."""
         page = BUCKET.unpack_from(root)[0]
         if page == 0:
             header = root[BUCKET.size :][:PAGE_HEADER_BYTES].ljust(PAGE_HEADER_BYTES, b"\0")
@@ -191,7 +187,6 @@ class BboltReader:
                 yield from elements
 
     def _leaves(self, root: int, name: str) -> Iterator[_Page]:
-        """Yield the leaves of a tree in order, depth first."""
         budget = self.meta.pages
         path = [iter((root,))]
         while path:
@@ -213,7 +208,6 @@ class BboltReader:
                 path.append(iter(self._branch(page)))
 
     def _page(self, number: int, name: str) -> tuple[_Page, int]:
-        """Return a page and the number of pages it spans."""
         meta = self.meta
         if not 2 <= number < meta.pages:
             raise BboltError(f"{self.path}: {name}: page {number} of {meta.pages}")

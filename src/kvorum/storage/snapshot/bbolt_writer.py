@@ -101,7 +101,6 @@ class BboltWriter:
             self._buckets[name] = BUCKET.pack(0, 0) + PAGE_HEADER.pack(0, LEAF_PAGE, 0, 0)
 
     def flush(self) -> None:
-        """Write the pages that are complete."""
         self._file.write(b"".join(self._unwritten))
         self._unwritten.clear()
 
@@ -123,7 +122,6 @@ class BboltWriter:
         return size
 
     def _leaf(self, parts: list[bytes], flags: int) -> int:
-        """Add a leaf of alternating keys and values; return its page number."""
         count = len(parts) >> 1
         head: list[int] = []
         pos = count * ELEMENT_BYTES
@@ -140,7 +138,6 @@ class BboltWriter:
         return self._page(LEAF_PAGE, count, packer.pack(*head), parts, pos)
 
     def _tree(self, pages: list[tuple[bytes, int]]) -> int:
-        """Write the branches above the pages, level by level; return the root's page number."""
         while len(pages) > 1:
             pages = [(group[0][0], self._branch(group)) for group in self._groups(pages)]
         return pages[0][1]
@@ -173,7 +170,6 @@ class BboltWriter:
         return self._page(BRANCH_PAGE, len(children), b"".join(head), [child[0] for child in children], pos)
 
     def _page(self, flags: int, count: int, elements: bytes, parts: list[bytes], parts_bytes: int) -> int:
-        """Add a page, with overflow pages if needed; return its number."""
         assert count <= MAX_COUNT, "a page is too small for so many elements"
         page = self._next
         size = PAGE_HEADER_BYTES + len(elements) + parts_bytes

@@ -47,8 +47,6 @@ lazy from kvorum.storage.v2 import dump
 
 @dataclass(frozen=True)
 class ExportResult:
-    """The size of an exported file, and the log position of its contents."""
-
     size: int
     """Size of the bbolt file in bytes; for the direct form, that of the database."""
     index: int
@@ -60,23 +58,19 @@ class ExportResult:
 
     @classmethod
     def of(cls, view: CommittedTables, size: int, v2_bytes: int) -> ExportResult:
-        """Describe an export of these tables."""
         position = own_position(lambda key: view.get(META, key))
         conf_state = encode_conf_state(position.conf_state).hex()
         return cls(size, position.index, position.term, conf_state, v2_bytes, view.revision())
 
     def to_line(self) -> bytes:
-        """Encode the result as one line of JSON."""
         return json.dumps(asdict(self)).encode() + b"\n"
 
     @classmethod
     def from_line(cls, line: bytes) -> ExportResult:
-        """Decode a result from ``to_line``."""
         return cls(**json.loads(line))
 
     @property
     def position(self) -> SnapshotPosition:
-        """The log position of the exported state."""
         return SnapshotPosition(self.index, self.term, decode_conf_state(bytes.fromhex(self.conf_state)))
 
 
@@ -84,12 +78,7 @@ def export(view: CommittedReader, file: BinaryIO, *, with_v3: bool = True, with_
     """Write the committed state into a file; return the file's size in bytes.
 
     Without ``with_v3``, the file has only the members and the log position. ``with_v2`` is for a backup,
-    which has no other place for the v2 tree.
-
-    Raises:
-        OSError: the disk failed, or the v2 tree is incomplete.
-        BackendError: the database cannot be read completely.
-        CodecError: the database's configuration cannot be decoded.
+    which has no other place for the v2 tree. Raises OSError, BackendError or CodecError.
     """
     writer = BboltWriter(file)
     for _ in export_in_steps(view, writer, with_v3=with_v3, with_v2=with_v2):

@@ -131,7 +131,6 @@ def _counting(
 
 
 def _complete_up_to(own: CommittedReader) -> int:
-    """Return the log index up to which the v2 tree of a member's database has all writes."""
     return complete_up_to(own, own_position(lambda key: own.get(META, key)).index)
 
 

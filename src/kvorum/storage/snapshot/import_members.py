@@ -30,9 +30,7 @@ def adopt_members(tables: BackendTables, configured: Collection[int] = ()) -> No
 
     After a snapshot of etcd 3.6 or later, the first versions of Kvorum had a tree with only some members.
     A tree is complete if it has all members of the bucket, or exactly those that Raft has ``configured``.
-
-    Raises:
-        ValueError: the tree's members do not have etcd's format.
+    Raises ValueError.
     """
     parts: dict[int, dict[str, dict[str, object]]] = {}
     directories = cluster_directories(tables)

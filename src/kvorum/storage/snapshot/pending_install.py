@@ -45,7 +45,6 @@ class InterruptedInstallError(DamageError):
 
 
 def received_path(directory: str, index: int) -> str:
-    """Return the path of the received database of the snapshot at ``index``."""
     return os.path.join(directory, f"{index:016x}.snap.lmdb")
 
 

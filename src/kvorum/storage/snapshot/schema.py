@@ -74,18 +74,13 @@ type Get = Callable[[bytes], bytes | None]
 
 
 def own_position(get: Get) -> SnapshotPosition:
-    """Return the log position of a Kvorum database."""
     return SnapshotPosition(
         _number(get(CONSISTENT_INDEX)), _number(get(TERM)), decode_conf_state(get(CONF_STATE) or b"")
     )
 
 
 def etcds_position(get: Get) -> SnapshotPosition:
-    """Return the log position of an etcd database.
-
-    Raises:
-        SchemaError: the position does not have etcd's format.
-    """
+    """Return the log position of an etcd database. Raises SchemaError."""
     conf_state = get(CONF_STATE)
     state = ConfState() if conf_state is None else conf_state_from_json(conf_state)
     return SnapshotPosition(_number(get(CONSISTENT_INDEX)), _number(get(TERM)), state)
@@ -127,7 +122,6 @@ def with_storage_version(
 
 
 def without_v3(bucket: bytes, records: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    """Return only those records of a bucket that describe the members and the log position."""
     if bucket == META:
         return iter([record for record in records if record[0] in (CONSISTENT_INDEX, TERM, CONF_STATE)])
     return records if bucket in (b"cluster", b"members", b"members_removed") else iter(())
@@ -187,11 +181,7 @@ def conf_state_to_json(state: ConfState) -> bytes:
 
 
 def conf_state_from_json(data: bytes) -> ConfState:
-    """Decode a configuration from Go's JSON.
-
-    Raises:
-        SchemaError: the data is not such JSON.
-    """
+    """Decode a configuration from Go's JSON. Raises SchemaError."""
     try:
         fields = json.loads(data)
         return ConfState(

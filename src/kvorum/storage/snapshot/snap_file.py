@@ -52,11 +52,7 @@ def encode_snap_file(snapshot: Snapshot) -> bytes:
 
 
 def decode_snap_file(content: bytes, path: str) -> Snapshot:
-    """Decode and check the content of the .snap file at ``path``.
-
-    Raises:
-        SnapFileError: the content is invalid.
-    """
+    """Decode and check the content of the .snap file at ``path``. Raises SnapFileError."""
     message = snap_pb2.snapshot()
     try:
         message.ParseFromString(content)
@@ -74,12 +70,7 @@ def decode_snap_file(content: bytes, path: str) -> Snapshot:
 
 
 def read_snap_file(path: str, disk: Disk | None = None) -> Snapshot:
-    """Read one .snap file.
-
-    Raises:
-        SnapFileError: the content is invalid.
-        OSError: the disk failed.
-    """
+    """Read one .snap file. Raises SnapFileError or OSError."""
     disk = disk or OsDisk()
     handle = disk.open(path)
     try:
@@ -150,9 +141,7 @@ class Snapshotter:
 
         Without ``markers``, any snapshot qualifies. An invalid file is renamed to ``<name>.broken``, so that
         it is kept for inspection but not read again. Incomplete files from a crash are removed.
-
-        Raises:
-            OSError: the directory cannot be read.
+        Raises OSError.
         """
         named = None if markers is None else {(marker.term, marker.index) for marker in markers}
         for name in self.names():
@@ -164,7 +153,6 @@ class Snapshotter:
         return None
 
     def names(self) -> list[str]:
-        """Return the names of the .snap files, newest first."""
         names = []
         for name in self._disk.list(self.directory):
             if _NAME.fullmatch(name):
@@ -175,11 +163,7 @@ class Snapshotter:
         return names
 
     def remove_newer(self, kept: SnapshotMetadata) -> None:
-        """Remove all snapshots that are newer than ``kept``, durably.
-
-        Raises:
-            OSError: the disk's.
-        """
+        """Remove all snapshots that are newer than ``kept``, durably. Raises OSError."""
         names = [name for name in self.names() if name > snap_name(kept.term, kept.index)]
         for name in names:
             self._disk.unlink(os.path.join(self.directory, name))
@@ -210,10 +194,7 @@ class Snapshotter:
         """Remove the oldest .snap files beyond ``keep`` (0 keeps all), but not ``needed`` or newer ones.
 
         ``needed`` is the newest snapshot whose marker is in the log. Files without a marker, left by a crash,
-        count among the ``keep`` files, but must not displace it.
-
-        Raises:
-            OSError: the directory cannot be read, or a file cannot be removed.
+        count among the ``keep`` files, but must not displace it. Raises OSError.
         """
         return purge(
             self.directory, ".snap", keep, self._disk, keep_from=snap_name(needed.term, needed.index)

@@ -46,7 +46,6 @@ def copy_tables(
 def _commit_in_parts(
     source: lmdb.Transaction[bytes], tables: Iterable[TableRecords], target: lmdb.Environment
 ) -> Iterator[None]:
-    """Copy the records, and yield after each commit."""
     txn, size = target.begin(write=True), 0
     for table in tables:
         db = target.open_db(table.name, txn)

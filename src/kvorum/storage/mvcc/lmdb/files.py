@@ -92,11 +92,9 @@ class CommittedTables:
 
     @property
     def tables(self) -> list[bytes]:
-        """Names of the tables, in order."""
         return list(self._tables)
 
     def get(self, table: bytes, key: bytes) -> bytes | None:
-        """Return the value of a key, None if the key or the table does not exist."""
         return self._tables[table].get(self._txn, key) if table in self._tables else None
 
     def records(self, table: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -188,7 +186,6 @@ class CommittedReader(CommittedTables):
 
     @property
     def size_in_use(self) -> int:
-        """The size of the pages of all tables."""
         stats = [self._txn.stat(table.db) for table in self._tables.values()]
         return sum(s["psize"] * (s["branch_pages"] + s["leaf_pages"] + s["overflow_pages"]) for s in stats)
 
@@ -199,9 +196,7 @@ class CommittedReader(CommittedTables):
         """Verify checksum, order, count and digest of the records of all tables. Returns their number.
 
         ``progress`` is called after about every 256 KiB with the bytes since its last call, and may sleep.
-
-        Raises:
-            DamagedDatabaseError: the first fault.
+        Raises DamagedDatabaseError.
         """
         count = size = 0
         for table in self._tables:
@@ -287,19 +282,15 @@ class BulkTable:
         self.name: Final = name
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the value of a key, None without one."""
         return self._writer.get(self.name, key)
 
     def put(self, key: bytes, value: bytes, is_adjacent: bool = False) -> None:
-        """Set the value of a key, which must have 1 to 511 bytes."""
         self._writer.put(self.name, key, value)
 
     def delete(self, key: bytes) -> bool:
-        """Remove a key; return False if it did not exist."""
         return self._writer.delete(self.name, key)
 
     def iterate(self, start: bytes = b"", end: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the records of [start, end) in order. Do not change the table meanwhile."""
         for key, value in self._writer.records(self.name, start):
             if end is not None and key >= end:
                 return
@@ -309,7 +300,6 @@ class BulkTable:
 def _for_one_commit(
     first: tuple[bytes, bytes], others: Iterator[tuple[bytes, bytes]]
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield ``first``, and as many of the others as one commit may have."""
     left = _BULK_COMMIT_BYTES
     for record in chain([first], islice(others, BULK_COMMIT_RECORDS - 1)):
         yield record
@@ -346,16 +336,11 @@ class BulkWriter:
         self._synced_bytes = 0
 
     def table(self, name: bytes) -> BulkTable:
-        """Return a table; create it if it does not exist."""
         self._records(name)
         return BulkTable(self, name)
 
     def append(self, table: bytes, records: Iterable[tuple[bytes, bytes]]) -> int:
-        """Write records, sorted by key, into an empty table; return their number.
-
-        Raises:
-            BackendError: the disk failed, or LMDB cannot hold a key.
-        """
+        """Write records, sorted by key, into an empty table; return their number. Raises BackendError."""
         target = self._records(table)
         source = target.sealed(records)
         total = 0
@@ -384,26 +369,19 @@ class BulkWriter:
             self._syncing.result()
 
     def get(self, table: bytes, key: bytes) -> bytes | None:
-        """Return the value of a key, None without one."""
         return self._records(table).get(self._txn, key)
 
     def put(self, table: bytes, key: bytes, value: bytes) -> None:
-        """Set the value of a key.
-
-        Raises:
-            BackendError: the disk failed, or LMDB cannot hold a key.
-        """
+        """Set the value of a key. Raises BackendError."""
         try:
             self._records(table).put(self._txn, key, value)
         except lmdb.Error as error:
             raise self._failed(error) from error
 
     def delete(self, table: bytes, key: bytes) -> bool:
-        """Remove a key; return False if it did not exist."""
         return self._records(table).delete(self._txn, key)
 
     def records(self, table: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Yield the records of a table from a key on."""
         return self._records(table).iterate(self._txn, start)
 
     def finish(self) -> None:
@@ -425,7 +403,6 @@ class BulkWriter:
         self._env.close()
 
     def abandon(self) -> None:
-        """Close the unfinished file."""
         self._thread.shutdown()
         self._txn.abort()
         self._env.close()

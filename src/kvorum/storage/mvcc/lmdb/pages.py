@@ -64,8 +64,6 @@ class PageError(Exception):
 
 
 class PageTree(NamedTuple):
-    """The root and the counters of a table, of the table of tables, or of the free list."""
-
     page_bytes: int
     """Only in the free list."""
     flags: int
@@ -78,8 +76,6 @@ class PageTree(NamedTuple):
 
 
 class MetaPage(NamedTuple):
-    """A meta page, which describes one commit."""
-
     txn_id: int
     header_bytes: int
     version: int
@@ -210,7 +206,6 @@ class PageFile:
         return [data, b"" if first is None else self.read(first.free.page_bytes, META_BYTES)]
 
     def use(self, meta: MetaPage) -> None:
-        """Read the pages of this commit from now on."""
         self._size = os.fstat(self._handle).st_size
         self.page_bytes = meta.free.page_bytes
         self.pages = min(meta.last_page + 1, self._size // self.page_bytes)
@@ -225,7 +220,6 @@ class PageFile:
                 self._sink = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
 
     def _page(self, number: int, size: int) -> bytes:
-        """Return the first ``size`` bytes of a page."""
         self._require(number)
         offset = number * self.page_bytes
         if self._is_readable(offset // _BLOCK_BYTES) and self._map is not None:
@@ -352,7 +346,6 @@ class PageFile:
         return pages
 
     def large_value(self, first: int, size: int) -> bytes:
-        """Return a value that ``overflow`` has accepted."""
         return self.read(first * self.page_bytes + self._header, size)
 
     def _is_readable(self, block: int) -> bool:

@@ -212,7 +212,6 @@ class Walk:
             self.found[number] = 1
 
     def check_all_pages_found(self) -> None:
-        """Check that no page is left, after all trees and the free list were read."""
         missing = self._meta.last_page + 1 - META_PAGES - self.found.count(1) - len(self._unwritten)
         if missing:
             raise PageError(f"{missing} of its pages are neither in use nor free")

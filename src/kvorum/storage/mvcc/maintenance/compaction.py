@@ -161,7 +161,6 @@ class Compactions:
 
     @property
     def is_pending(self) -> bool:
-        """Whether a compaction is waiting or running."""
         return bool(self._pending)
 
     def step(self, budget_seconds: float, clock: Callable[[], float], *, batch: int = 0) -> bool:
@@ -171,9 +170,7 @@ class Compactions:
 
         It commits after changing many pages. It makes no progress during a defragmentation, or while a
         reader or a HashKV job pins a revision below the compaction's, or after it has met a damaged record.
-
-        Raises:
-            BackendError: the disk failed.
+        Raises BackendError.
         """
         if self._store.must_wait():
             return False
@@ -206,7 +203,6 @@ class Compactions:
             assert not self._holds, "a defragmentation is running"
 
     def check_can_finish(self) -> None:
-        """Raise DamagedDatabaseError if the pending compactions will never end."""
         if self.fault:
             raise DamagedDatabaseError(self._store.backend.path, self.fault)
 
@@ -223,7 +219,6 @@ class Compactions:
         self.pins[revision] = self.pins.get(revision, 0) + 1
 
     def unpin(self, revision: int) -> None:
-        """Allow compactions to remove what only this reader needed."""
         self.pins[revision] -= 1
         if not self.pins[revision]:
             del self.pins[revision]
@@ -233,7 +228,6 @@ class Compactions:
         self._holds += 1
 
     def release(self) -> None:
-        """Let compactions continue if nothing else holds them."""
         self._holds -= 1
 
 
@@ -279,7 +273,6 @@ class Compaction:
         self._touched = 0
 
     def backlog(self) -> Iterator[bytes]:
-        """Yield the revisions that were removed from the index and are still in the tree."""
         for group in self._verified:
             yield from _records(group[0])
         yield from self._doomed
@@ -406,7 +399,6 @@ class Compaction:
             del bucket[:size]
 
     def _delete(self) -> None:
-        """Delete some of the lowest revisions found."""
         if failpoint.enabled:
             failpoint.hit("backend_before_compact_slice")
         backend = self._store.backend

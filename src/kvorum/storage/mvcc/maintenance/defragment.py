@@ -52,11 +52,7 @@ class DatabaseCopy:
                 table.delete(key)
 
     def write(self, changes: Sequence[Change]) -> None:
-        """Write changes, and commit them if they would fill the memory.
-
-        Raises:
-            BackendError: the disk failed or is full.
-        """
+        """Write changes, and commit them if they would fill the memory. Raises BackendError."""
         for name, key, value in changes:
             table = self.backend.table(name)
             if value is None:
@@ -84,7 +80,6 @@ class Defragmentation:
     """The store's side. Create it right after a commit, and call ``close`` at the end in any case."""
 
     def __init__(self, store: Store) -> None:
-        """Begin to record changes."""
         last_revision = store.backend.keys.last_key(store.backend.txn)
         store.compactions.hold()
         self._store: Final = store
@@ -103,17 +98,13 @@ class Defragmentation:
         return len(self._changed) + self._store.backend.count_records() - self._records
 
     def check_not_replaced(self) -> None:
-        """Raise ReplacedError if a snapshot has been installed."""
         if self._store.generation != self._generation:
             raise ReplacedError
 
     def take(self) -> list[Change]:
         """Return some of the changes that are not yet in the copy, fewer if their values are large.
 
-        Call it between two log entries.
-
-        Raises:
-            ReplacedError: a snapshot has been installed.
+        Call it between two log entries. Raises ReplacedError.
         """
         assert self._is_open, "no compaction has run, and all changes were recorded"
         self.check_not_replaced()

@@ -60,7 +60,6 @@ class HashKvResult(NamedTuple):
 
 
 def _hash_records(keys: list[bytes], stored: list[bytes], crc: int) -> int:
-    """Continue a CRC over keys and their stored values in turn, without the checksums."""
     parts: list[bytes] = []
     for at, value in enumerate(stored):
         parts.append(keys[at])
@@ -108,7 +107,6 @@ class KeyHasher:
         self._crc = self._crc_if_none_kept = crc32c(KEY_TABLE)
 
     def step(self, records: int = SLICE_RECORDS) -> bool:
-        """Hash the next records; return True when done."""
         index, upper = self._store.index, self._upper
         # Without a compaction, the index has every record. A key without a past then has only this one.
         is_all_indexed = not self._store.compactions.is_pending
@@ -172,7 +170,6 @@ class KeyHasher:
 
     @property
     def crc(self) -> int:
-        """The hash, once ``step`` has returned True."""
         return self._crc if self._keeps or self._keeps_tombstone else self._crc_if_none_kept
 
     @property
@@ -201,7 +198,6 @@ class HashKvJob:
         self._done = False
 
     def step(self, records: int = SLICE_RECORDS) -> bool:
-        """Hash the next records; return True when done."""
         assert self._open, "a closed job"
         store = self._store
         if self._generation != store.generation:
@@ -214,7 +210,6 @@ class HashKvJob:
 
     @property
     def result(self) -> HashKvResult:
-        """The hash, available once ``step`` has returned True."""
         assert self._done, "not done"
         hasher = self._hasher
         return HashKvResult(
@@ -222,7 +217,6 @@ class HashKvJob:
         )
 
     def close(self) -> None:
-        """Allow later compactions."""
         if self._open:
             self._open = False
             self._store.compactions.unpin(self._compact_revision)
@@ -248,11 +242,7 @@ class HashJob:
         self._crc = crc32c(self._tables[0])
 
     def step(self, records: int = SLICE_RECORDS) -> bool:
-        """Hash the next records; return True when done.
-
-        Raises:
-            BackendError: the disk failed.
-        """
+        """Hash the next records; return True when done. Raises BackendError."""
         size = 0
         while self._tables and records > 0 and size < STEP_BYTES:
             table = self._tables[0]
@@ -279,12 +269,10 @@ class HashJob:
 
     @property
     def result(self) -> int:
-        """The hash, available once ``step`` has returned True."""
         assert not self._tables, "not done"
         return self._crc
 
     def close(self) -> None:
-        """Close the snapshot."""
         self._backend.restarted_readers.discard(self)
         self._snapshot.close()
 

@@ -68,11 +68,7 @@ def put_in_place(path: str, backend: Backend) -> None:
 
 
 def prepare(open_aside: Callable[[str], Store], path: str) -> PreparedStore:
-    """Open a database and load its index; may run on any thread.
-
-    Raises:
-        BackendError: the file cannot be opened or contradicts itself.
-    """
+    """Open a database and load its index; may run on any thread. Raises BackendError."""
     try:
         store = open_aside(path)
     except (ValueError, IndexError) as error:
