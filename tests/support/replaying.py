@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from kvorum.proto.etcdserver_pb2 import Metadata
-from kvorum.server.checks.replay import Replica
+from kvorum.server.checks.replay import Replica, digest
 from kvorum.storage.layout import DATABASE_FILE, member_folder
 from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.store import Store
@@ -59,7 +59,7 @@ def _replay(log: Path, database: Path, max_learners: int, compare: bool) -> bool
             replica = Replica(again, silent_log(), **ids)
             replica.apply(entry for entry in entries if entry.index <= there.applied.index)
             replica.check_invariants()
-            assert not compare or replica.digest() == Replica(there, silent_log(), **ids).digest()
+            assert not compare or digest(replica.store) == digest(Replica(there, silent_log(), **ids).store)
         finally:
             there.close()
             again.close()

@@ -181,7 +181,6 @@ _TERM: Final = re.compile(
     r"(?:\((?P<value>|-?[0-9]+|true|false|\"(?:[^\"\\]|\\.)*\")\))?"
 )
 _TERM_OPTION: Final = re.compile(r"([0-9.]+)([%*])")
-_SWITCH_OFF: Final = "off"
 _EXIT: Final = "exit"
 """The action of gofail's ``panic``: the process exits at once, like a Go program that panics."""
 _GO_PANIC_CODE: Final = 2
@@ -192,8 +191,6 @@ _LONGEST_SLEEP_SECONDS: Final = 365 * 24 * 3600.0
 @final
 class _Term:
     """One action of a failpoint and its conditions, in the order in which they are checked."""
-
-    __slots__ = ("action", "conditions", "reached", "value")
 
     def __init__(self, action: str, value: object, conditions: Sequence[tuple[str, float]]) -> None:
         self.action: Final = action
@@ -221,8 +218,6 @@ class _Term:
 @final
 class _Rule:
     """The terms of one failpoint. The first term whose conditions hold is performed."""
-
-    __slots__ = ("fired", "terms", "text", "woken")
 
     def __init__(self, text: str, terms: Sequence[_Term]) -> None:
         self.text: Final = text
@@ -405,7 +400,7 @@ def act(name: str) -> None:
 
 def _perform(name: str, term: _Term, sleep: Callable[[float], object] = time.sleep) -> None:
     action, value = term.action, term.value
-    if action in (_SWITCH_OFF, "return"):
+    if action in ("off", "return"):
         return
     os.write(2, f"failpoint {name}: {action}\n".encode())
     if action == "kill":

@@ -25,8 +25,7 @@ class Timers(Protocol):
     def time(self) -> float:
         """Return the monotonic time in seconds."""
 
-    def call_later(self, delay: float, callback: Callable[[], None]) -> object:
-        """Call ``callback`` after ``delay`` seconds."""
+    def call_later(self, delay: float, callback: Callable[[], None]) -> object: ...
 
 
 def until_next_period(timers: Timers, seconds: float) -> float:

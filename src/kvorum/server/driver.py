@@ -173,7 +173,6 @@ class Driver:
         self._apply_queue.apply(entries)
 
     def save_snapshot(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
-        """Write the ``.snap`` file of a snapshot from the leader, and call ``done`` once it is durable."""
         self.snapshots.save_received(snapshot, done)
 
     def install_snapshot(self, snapshot: Snapshot) -> None:

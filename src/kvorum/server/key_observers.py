@@ -8,6 +8,7 @@ turns. A callback that is registered meanwhile may be called for a change that t
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final, final
 
 from kvorum.base.key_range import prefix_end
@@ -29,17 +30,13 @@ _CALLBACK_COST: Final = 4
 
 
 @final
+@dataclass(slots=True, eq=False)
 class KeyObserver:
-    __slots__ = ("group", "is_prefix", "key", "on_change")
-
-    def __init__(
-        self, key: bytes, is_prefix: bool, on_change: OnChange, group: dict[KeyObserver, None]
-    ) -> None:
-        self.group: dict[KeyObserver, None] | None = group
-        """All observers of the same key or prefix. None after the removal."""
-        self.key: Final = key
-        self.is_prefix: Final = is_prefix
-        self.on_change: Final = on_change
+    key: bytes
+    is_prefix: bool
+    on_change: OnChange
+    group: dict[KeyObserver, None] | None
+    """All observers of the same key or prefix. None after the removal."""
 
 
 @final

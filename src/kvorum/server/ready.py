@@ -64,8 +64,7 @@ class BatchWriter(Protocol):
     """Makes batches durable, one at a time (``storage/wal/writer.py``)."""
 
     @property
-    def busy(self) -> bool:
-        """Whether a batch is being written."""
+    def busy(self) -> bool: ...
 
     def submit(self, batch: Batch, done: Written) -> None:
         """Start writing ``batch``; ``done`` is called on the loop, in a later turn."""
@@ -77,8 +76,7 @@ class BatchWriter(Protocol):
 class MessageSender(Protocol):
     """Sends messages to the other members. Never blocks. May lose messages, because Raft repeats them."""
 
-    def send(self, messages: Sequence[Message]) -> None:
-        """Send each message to the member it is addressed to."""
+    def send(self, messages: Sequence[Message]) -> None: ...
 
 
 class StateMachine(Protocol):

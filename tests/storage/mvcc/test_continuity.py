@@ -117,7 +117,7 @@ def test_a_defragmentation_refuses_the_copy_of_an_earlier_commit(path, store, tm
     work = Defragmentation(store)
     copy = DatabaseCopy(str(tmp_path / "copy"), store.backend, work.last_revision)
     copy.commit()
-    copy.suspend()
+    copy.backend.suspend()
     with pytest.raises(DamagedDatabaseError, match="other records than were written"):
         work.complete(copy)
     copy.backend.abandon()

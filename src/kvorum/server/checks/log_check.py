@@ -15,11 +15,7 @@ OTHER_CLUSTER: Final = "it is from another cluster than the log"
 def find_mismatch(store: Store, member_id: int, start: SnapshotMetadata, entries: Sequence[Entry]) -> str:
     """Return why a database does not belong to a member's log, or "" if it does.
 
-    Args:
-        store: the database.
-        member_id: the member whose log it is.
-        start: the newest snapshot of the log.
-        entries: the entries after that snapshot.
+    ``start`` is the newest snapshot of the log, and ``entries`` are those after it.
     """
     applied, last = store.applied.index, entries[-1].index if entries else start.index
     if not start.index <= applied <= last:

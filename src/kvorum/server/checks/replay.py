@@ -5,7 +5,7 @@ reach the same state, and no entry can prevent a member from starting. Tests of 
 ``Replica``, which is the state machine of ``Node`` without its other parts. ``kvorumutl`` uses it too.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from hashlib import sha256
 from typing import Final, final
 
@@ -35,10 +35,6 @@ from kvorum.storage.v2.tables import NODE_TABLE, StoredTree
 from kvorum.telemetry.logging import Logger
 
 
-def _no_time() -> float:
-    return 0.0
-
-
 @final
 class _Configuration:
     """Raft's configuration only, for ``Reconfigure``. Committed entries change it; it proposes nothing."""
@@ -65,31 +61,16 @@ class _Configuration:
 
 @final
 class _InertHost:
-    """The connections, the clock and the member that ``Reconfigure`` needs; all methods do nothing."""
+    """The connections, the clock and the member that ``Reconfigure`` needs. Only the store changes."""
 
     def __init__(self, store: Store) -> None:
         self._store: Final = store
 
-    def active_since(self, member_id: int) -> float | None:
-        return None
-
-    def add_peer(self, member_id: int, urls: Sequence[str]) -> None:
+    def _do_nothing(self, *_: object, **__: object) -> None:
         pass
 
-    def remove_peer(self, member_id: int) -> None:
-        pass
-
-    def update_peer(self, member_id: int, urls: Sequence[str]) -> None:
-        pass
-
-    def remove_all(self) -> None:
-        pass
-
-    def schedule_round(self) -> None:
-        pass
-
-    def drop_log(self, index: int) -> None:
-        """Do nothing: no other member gets the log."""
+    active_since = add_peer = remove_peer = update_peer = remove_all = _do_nothing
+    schedule_round = drop_log = stop_after_removal = call_later = _do_nothing
 
     def make_durable(self, done: Callable[[], None]) -> None:
         done()
@@ -100,14 +81,8 @@ class _InertHost:
     def timeout_error(self, started: float) -> EtcdError:
         return ERR_TIMEOUT()
 
-    def stop_after_removal(self) -> None:
-        pass
-
     def time(self) -> float:
         return 0.0
-
-    def call_later(self, delay: float, callback: Callable[[], None]) -> None:
-        pass
 
 
 @final
@@ -142,7 +117,7 @@ class Replica:
         self.users: Final = AuthStore(store, lambda: self.cluster.version)
         auth = AuthApplier(
             self.users,
-            SimpleTokens(_no_time, 1.0),
+            SimpleTokens(float, 1.0),
             self.lessor,
             revision=lambda: store.revision,
             index=lambda: store.applied.index,
@@ -156,7 +131,7 @@ class Replica:
             auth=auth,
             notify=lambda _revision, _changes: None,
             observers=KeyObservers(log),
-            clock=_no_time,
+            clock=float,
             log=log,
             v2=V2Applier(self.v2, self.cluster),
             is_awaited=lambda: with_responses,
@@ -170,7 +145,7 @@ class Replica:
             inert,
             log,
             next_id=lambda: 0,
-            unix_time=_no_time,
+            unix_time=float,
             timeout_seconds=0.0,
             strict=False,
         )
@@ -189,9 +164,6 @@ class Replica:
             if store.compactions.is_pending:
                 store.compactions.finish()
         return result
-
-    def digest(self) -> dict[str, str]:
-        return digest(self.store)
 
     def check_invariants(self) -> None:
         """Assert the invariants of every part; reads the whole store."""

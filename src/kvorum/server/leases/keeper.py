@@ -39,6 +39,7 @@ from kvorum.runtime.timers import Timers
 from kvorum.server.leases.requests import LeaseRequests
 from kvorum.server.position import MemberPosition
 from kvorum.server.proposals import Done, ProposeAsLeader
+from kvorum.server.proposer import ignore_result
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.state.lease.lessor import Lessor
@@ -201,7 +202,7 @@ class Leases:
         batch = self._revocations(expired) if expired or self._postponed else []
         due = self.lessor.due_checkpoints(now, self._may_get_new_deadline)
         if due:
-            batch.append((request_numbers.LEASE_CHECKPOINT, _checkpoints(due), _ignore))
+            batch.append((request_numbers.LEASE_CHECKPOINT, _checkpoints(due), ignore_result))
         if batch:
             self._propose_as_leader(batch)
 
@@ -395,7 +396,3 @@ def _checkpoints(due: Sequence[tuple[int, int]]) -> bytes:
     """Encode the request that records the remaining seconds of leases; ``due`` holds (ID, seconds) pairs."""
     checkpoints = [LeaseCheckpoint(ID=lease_id, remaining_TTL=left) for lease_id, left in due]
     return LeaseCheckpointRequest(checkpoints=checkpoints).SerializeToString()
-
-
-def _ignore(_result: Result) -> None:
-    """Do nothing: the callback of a proposal whose result is not needed."""

@@ -9,6 +9,7 @@ no others. Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew, LeaseTim
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
 from functools import partial
 from typing import Final, final
 
@@ -17,10 +18,10 @@ from kvorum.base import limits
 from kvorum.cluster.remote_lease_renewal import NO_SENDER, RemoteLessor, Results, Sender
 from kvorum.runtime import failpoint
 from kvorum.runtime.callbacks import settle
+from kvorum.runtime.memory import Pool
 from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.runtime.timers import Timers, pause
 from kvorum.server.fair_lock import FairLock
-from kvorum.server.leases.renewal_budget import RenewalBudget
 from kvorum.server.position import MemberPosition
 
 LEASE_LEADER_RETRY_SECONDS: Final = 0.25
@@ -28,8 +29,32 @@ LEASE_LEADER_RETRY_SECONDS: Final = 0.25
 LEASE_REQUESTS_TO_LEADER: Final = 4
 """Single renewals that a follower forwards at the same time, each on a connection of its own, and as many
 TimeToLive requests. Clients take turns (etcd: no bound)."""
+MAX_WAITING_RENEWALS: Final = 2000
+"""Renewals of all streams that wait together, and may continue in one turn of the loop. Beyond it, a stream
+renews one lease at a time (etcd: always)."""
+KEEPALIVES_PER_WRITE: Final = 300
+"""Keepalive responses gathered for one write. At fifty bytes each they fit into one frame."""
 
 type Answered[T] = Callable[[Results[T]], None]
+
+
+@final
+class RenewalBudget(Pool):
+    """Counts the renewals that wait, and makes batches smaller as their number grows.
+
+    The first renewal of a batch does not count, so each stream can always renew one lease.
+    """
+
+    def batch_size(self, client: object) -> int:
+        """Return how many leases a stream of the connection ``client`` may renew together.
+
+        The client's own renewals count twice, so that half of the limit is left for other clients.
+        """
+        room = MAX_WAITING_RENEWALS - self.used - self.owners.get(client, 0)
+        return max(1, min(room // 4, KEEPALIVES_PER_WRITE))
+
+    def spend(self, client: object, renewals: int) -> AbstractContextManager[None]:
+        return self.reserve(renewals - 1, client)
 
 
 @final

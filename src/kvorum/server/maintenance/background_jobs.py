@@ -21,7 +21,7 @@ from kvorum.runtime.tasks import checkpoint
 from kvorum.runtime.timers import Timers, pause
 from kvorum.server.fair_lock import FairLock
 from kvorum.server.maintenance.defragmentation import Defragmenter, database_sizes
-from kvorum.server.maintenance.precedence import Precedence
+from kvorum.server.maintenance.precedence import Precedence, RunOrStop
 from kvorum.server.options import NodeOptions
 from kvorum.server.reads.long_reads import LongReads
 from kvorum.state.watch.hub import WatchHub
@@ -48,14 +48,12 @@ class Job[R](Protocol):
     """A hash that is computed in steps (``storage/mvcc/maintenance/hash.py``)."""
 
     @property
-    def result(self) -> R:
-        """The hash, once it is complete."""
+    def result(self) -> R: ...
 
     def step(self) -> bool:
         """Run one step. Returns True when the hash is complete."""
 
-    def close(self) -> None:
-        """Release the store."""
+    def close(self) -> None: ...
 
 
 @final
@@ -64,25 +62,15 @@ class Hashes:
 
     A hash of the keys holds back later compactions, and fails with an EtcdError if it has to give way to them
     too often. A hash stops when the requesting task is cancelled.
-
-    Args:
-        run_or_stop_member: runs a part of the member's work, and stops the member if that fails.
-        is_stopped: returns whether the store is about to be closed.
     """
 
     def __init__(
-        self,
-        store: Store,
-        timers: Timers,
-        run_or_stop_member: Callable[[Callable[[], None]], None],
-        is_stopped: Callable[[], bool],
-        precedence: Precedence,
+        self, store: Store, timers: Timers, run_or_stop_member: RunOrStop, precedence: Precedence
     ) -> None:
         self._precedence: Final = precedence
         self._store: Final = store
         self._timers: Final = timers
         self._run_or_stop_member: Final = run_or_stop_member
-        self._is_stopped: Final = is_stopped
         self._lock: Final = FairLock()
         self.backend_seconds: Final = histogram("etcd_mvcc_hash_duration_seconds")
         self.revision_seconds: Final = histogram("etcd_mvcc_hash_rev_duration_seconds")
@@ -136,11 +124,11 @@ class Hashes:
                 # Nothing can be committed while an entry is applied in steps.
                 while (
                     self._store.must_wait() or (after_compactions and self._store.compactions.is_pending)
-                ) and not self._is_stopped():
+                ) and not self._precedence.is_stopped:
                     if after_compactions:
                         self._store.compactions.check_can_finish()
                     await pause(self._timers, limits.HASH_POLL_SECONDS)
-                if self._is_stopped():
+                if self._precedence.is_stopped:
                     raise ERR_STOPPED
                 began = self._timers.time()
                 holding = nullcontext() if after_compactions else self._precedence.holding("a hash")
@@ -166,9 +154,9 @@ class Hashes:
             except DamagedDatabaseError as error:  # only the hash fails
                 outcome = error
 
-        if self._store.must_wait() and not self._is_stopped():
+        if self._store.must_wait() and not self._precedence.is_stopped:
             return False
-        if not self._is_stopped():
+        if not self._precedence.is_stopped:
             self._run_or_stop_member(step)
         if outcome is None:
             raise ERR_STOPPED
@@ -233,7 +221,7 @@ class BackgroundJobs:
         store: Store,
         hub: WatchHub,
         timers: Timers,
-        run_or_stop_member: Callable[[Callable[[], None]], None],
+        run_or_stop_member: RunOrStop,
         log: Logger,
         options: NodeOptions,
         problems: Problems,
@@ -249,10 +237,8 @@ class BackgroundJobs:
         self.is_throttled = True
         """Whether compactions make that pause. It is not needed before the member serves."""
         self.precedence: Final = Precedence(store, timers, options.quota_bytes, problems, log)
-        self.hashes: Final = Hashes(store, timers, run_or_stop_member, lambda: self._stopped, self.precedence)
-        self.defragmenter: Final = Defragmenter(
-            store, timers, run_or_stop_member, lambda: self._stopped, self.precedence, log
-        )
+        self.hashes: Final = Hashes(store, timers, run_or_stop_member, self.precedence)
+        self.defragmenter: Final = Defragmenter(store, timers, run_or_stop_member, self.precedence, log)
         self._compaction_waiters: Final[deque[tuple[int, Callable[[], None]]]] = deque()
         """Callbacks, each with the revision of the compaction for which it waits."""
         self._puts = 0
@@ -263,13 +249,12 @@ class BackgroundJobs:
         self._not_begun: Final[deque[tuple[int, float]]] = deque()
         """Compactions that have not begun: the revision, and until when it waits for watchers."""
         self.compaction_times: Final = CompactionTimes(log)
-        self._stopped = False
         self.reads: Final = LongReads(timers, options.memory, lambda: store.counters.scan_memory_bytes)
         self.compact()  # the member may have stopped during a compaction
 
     def stop(self) -> None:
         """Stop all jobs, because the store is about to be closed."""
-        self._stopped = self.precedence.is_stopped = True
+        self.precedence.is_stopped = True
         self.reads.stop()
 
     # --- compaction ---------------------------------------------------------------------------------------
@@ -290,10 +275,10 @@ class BackgroundJobs:
         if self._compacting or self._store.compactions.is_pending:
             self._compaction_waiters.append((self._store.compact_revision, callback))
         else:
-            self._store.backend.syncs.when_durable(partial(self._answer, callback))
+            self._store.backend.syncs.when_durable(partial(call_back, self._log, callback))
 
     def _compact(self) -> None:
-        if self._stopped:
+        if self.precedence.is_stopped:
             return
         store, waiters = self._store, self._compaction_waiters
         work = store.compactions.work
@@ -312,10 +297,7 @@ class BackgroundJobs:
         if failpoint.enabled:
             failpoint.hit("compactAfterSetFinishedCompact")
         while waiters and (done or waiters[0][0] <= store.compactions.finished_revision):
-            store.backend.syncs.when_durable(partial(self._answer, waiters.popleft()[1]))
-
-    def _answer(self, callback: Callable[[], None]) -> None:
-        call_back(self._log, callback)
+            store.backend.syncs.when_durable(partial(call_back, self._log, waiters.popleft()[1]))
 
     def _next_pause(self, work: int) -> float:
         """Return the seconds to wait after a slice that has handled ``work`` changes.

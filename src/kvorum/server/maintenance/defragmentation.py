@@ -23,7 +23,7 @@ from kvorum.runtime.helpers.child import DATABASE_DAMAGED, NICENESS
 from kvorum.runtime.scheduler import Lane, scheduler_of
 from kvorum.runtime.timers import Timers, pause
 from kvorum.server.crashes import explained
-from kvorum.server.maintenance.precedence import Hold, Precedence
+from kvorum.server.maintenance.precedence import Hold, Precedence, RunOrStop
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.errors import BackendError, fault_in
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
@@ -80,27 +80,15 @@ async def _write(copy: DatabaseCopy, changes: list[Change], thread: ThreadPoolEx
 
 @final
 class Defragmenter:
-    """Defragments one member's database. Calls that arrive during a run share its result.
-
-    Args:
-        run_or_stop_member: runs a part of the member's work, and stops the member if that fails.
-        is_stopped: returns whether the store is about to be closed.
-    """
+    """Defragments one member's database. Calls that arrive during a run share its result."""
 
     def __init__(
-        self,
-        store: Store,
-        timers: Timers,
-        run_or_stop_member: Callable[[Callable[[], None]], None],
-        is_stopped: Callable[[], bool],
-        precedence: Precedence,
-        log: Logger,
+        self, store: Store, timers: Timers, run_or_stop_member: RunOrStop, precedence: Precedence, log: Logger
     ) -> None:
         self._precedence: Final = precedence
         self._store: Final = store
         self._timers: Final = timers
         self._run_or_stop_member: Final = run_or_stop_member
-        self._is_stopped: Final = is_stopped
         self._log: Final = log
         self._running: asyncio.Task[EtcdError | None] | None = None
         self.on_change: Callable[[bool], None] | None = None
@@ -146,7 +134,7 @@ class Defragmenter:
         try:
             await self._precedence.until_finished(self._defragment)
         except EtcdError as error:
-            if not self._is_stopped():
+            if not self._precedence.is_stopped:
                 self._log.warn("failed to defragment", error=error)
             return error
         except ReplacedError:  # the new contents came from another member, in a new file
@@ -245,11 +233,11 @@ class Defragmenter:
         try:
             for number in range(_MAX_ROUNDS):
                 if number:
-                    await loop.run_in_executor(thread, copy.resume)
+                    await loop.run_in_executor(thread, copy.backend.resume)
                     await loop.run_in_executor(thread, copy.write, taken)
                 await self._write_changes(work, hold, copy, thread)
                 await loop.run_in_executor(thread, copy.commit)
-                await loop.run_in_executor(thread, copy.suspend)
+                await loop.run_in_executor(thread, copy.backend.suspend)
                 await self._until_unpaused(hold)
                 taken = work.take()
                 if not work.waiting:
@@ -303,5 +291,5 @@ class Defragmenter:
         hold.check()
 
     def _check_running(self) -> None:
-        if self._is_stopped():
+        if self._precedence.is_stopped:
             raise ERR_STOPPED

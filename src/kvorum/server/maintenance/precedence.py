@@ -54,6 +54,9 @@ LONG_WAIT_SECONDS: Final = 600.0
 _PROBLEM: Final = "job-waiting"
 _GIVES_WAY: Final = "a job gives way to a compaction, because the quota is near"
 
+type RunOrStop = Callable[[Callable[[], None]], None]
+"""Runs a part of the member's work, and stops the member if that fails."""
+
 
 class GaveWayError(Exception):
     """The job must drop its work, because writes need a compaction."""

@@ -37,10 +37,6 @@ class Durations:
         found.observe_many(seconds, count)
 
 
-def _nothing() -> None:
-    """Do nothing: the default of ``ApplyTimes.was_slow``."""
-
-
 @final
 class ApplyTimes:
     """Measures how long log entries take to apply.
@@ -65,7 +61,7 @@ class ApplyTimes:
         self._log: Final = log
         self.durations: Final = Durations("etcd_server_apply_duration_seconds")
         self.slow_total = 0
-        self.was_slow: Callable[[], None] = _nothing
+        self.was_slow: Callable[[], None] = lambda: None
         """Called when an entry has blocked the loop, before its call is answered."""
         self.number = _NOTHING
         """The field number of the group's requests."""

@@ -41,10 +41,6 @@ _READS_AT_ONCE: Final = 8
 type Read = Callable[[errors.EtcdError | None], None]
 
 
-def _run(work: Callable[[], None]) -> None:
-    work()
-
-
 @final
 class HealthCheck:
     """A priority read that does not wait for entries that take long to apply."""
@@ -133,7 +129,7 @@ class LinearizableReads:
         has_time: Callable[[], bool],
         timeout_seconds: float,
         pool: Pool,
-        run_batch: Callable[[Callable[[], None]], None] = _run,
+        run_batch: Callable[[Callable[[], None]], None] = lambda work: work(),
         timeline: Timeline | None = None,
     ) -> None:
         """``run_batch`` runs the reads of a round, and may measure them."""

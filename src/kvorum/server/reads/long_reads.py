@@ -41,8 +41,7 @@ class LongRead(Protocol):
     """A read that runs in steps of about a millisecond."""
 
     @property
-    def client(self) -> object:
-        """The client that made the read."""
+    def client(self) -> object: ...
 
     @property
     def request_bytes(self) -> int:
@@ -54,8 +53,7 @@ class LongRead(Protocol):
     def restart(self) -> None:
         """Discard the data read so far; the next step starts from the beginning."""
 
-    def refuse(self, error: EtcdError) -> None:
-        """Answer the read with an error."""
+    def refuse(self, error: EtcdError) -> None: ...
 
 
 @final
@@ -108,7 +106,6 @@ class _Slots:
     """Slots of one kind, which take turns, and the reads that wait for them.
 
     Args:
-        count: the number of slots.
         max_steps: a read leaves its slot after this many steps.
         leave: called with such a read.
         pool: has the bytes that each read keeps.

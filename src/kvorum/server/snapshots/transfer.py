@@ -268,9 +268,7 @@ class SnapshotSource:
     """Exports snapshots of the store.
 
     Members and clients have separate limits, so that downloads never keep a member from catching up.
-
-    Args:
-        directory: where the files are created; needs space for another copy of the database.
+    ``directory`` gets the files, and needs space for another copy of the database.
     """
 
     def __init__(self, store: Store, directory: str) -> None:
@@ -605,7 +603,7 @@ class SnapshotSink:
         # A process that keeps the v2 tree may have to begin again, so it needs the data in a file.
         is_streamed = direct and not keep_v2
         try:
-            await self._in_thread(_write_snap_file, message, snapshot)
+            await self._in_thread(lambda: Path(message).write_bytes(encode_snap_file(snapshot)))
             if is_streamed:
                 done = await process.run(module, [STANDARD_INPUT, target, message], (), _gathered(pieces))
                 await self._check_import(done, source)
@@ -720,11 +718,6 @@ def _write_all(file: FileIO, data: bytes) -> None:
         view = view[file.write(view) :]
 
 
-def _write_snap_file(path: str, snapshot: Snapshot) -> None:
-    with open(path, "wb") as file:
-        file.write(encode_snap_file(snapshot))
-
-
 def _rename(source: str, target: str) -> None:
     if failpoint.enabled:
         failpoint.hit("received_before_rename")
@@ -744,11 +737,8 @@ def _rename(source: str, target: str) -> None:
 
 def _remove(*paths: str) -> None:
     for path in paths:
-        try:
-            if not is_replaced(path):  # otherwise the next start removes the member's own file
-                os.unlink(path)
-        except FileNotFoundError:
-            pass
+        if not is_replaced(path):  # otherwise the next start removes the member's own file
+            Path(path).unlink(missing_ok=True)
 
 
 def _why_not_converted(source: str) -> str:

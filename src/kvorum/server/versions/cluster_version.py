@@ -217,42 +217,34 @@ async def _ask_version(member: MemberInfo, client: PeerHttpClient, log: Logger) 
 
 
 @final
+@dataclass(eq=False)
 class VersionMonitor:
     """Updates the cluster version while this member is the leader.
 
     ``run`` is a task of the member. ``term_began`` may be called at any time.
     """
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        position: MemberPosition,
-        propose: Propose,
-        client: PeerHttpClient | None,
-        timers: Timers,
-        log: Logger,
-    ) -> None:
-        self._cluster: Final = cluster
-        self._position: Final = position
-        self._propose: Final = propose
-        self._client: Final = client
-        self._timers: Final = timers
-        self._log: Final = log
-        self._wake: asyncio.Future[None] | None = None
-        self._due = False
+    _cluster: Cluster
+    _position: MemberPosition
+    _propose: Propose
+    _client: PeerHttpClient | None
+    _timers: Timers
+    _log: Logger
+    _wake: asyncio.Future[None] | None = None
+    _due: bool = False
 
     def term_began(self) -> None:
         """Check the version at once, because the first entry of a term was applied."""
         self._due = True
         if self._wake is not None:
-            _wake(self._wake)
+            settle(self._wake, None)
 
     async def run(self) -> None:
         while True:
             if not self._due:
                 self._wake = asyncio.get_running_loop().create_future()
                 seconds = until_next_period(self._timers, VERSION_MONITOR_SECONDS)
-                self._timers.call_later(seconds, partial(_wake, self._wake))
+                self._timers.call_later(seconds, partial(settle, self._wake, None))
                 await self._wake
             self._due = False
             await self._decide()
@@ -305,8 +297,3 @@ class VersionMonitor:
         except EtcdError as error:
             return error
         return (await applied).error
-
-
-def _wake(waiting: asyncio.Future[None]) -> None:
-    if not waiting.done():
-        waiting.set_result(None)

@@ -8,8 +8,9 @@ recorded in the log. It ends when all members run the older release, or when it 
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from functools import partial
-from typing import Final, final
+from typing import final
 
 from kvorum import errors
 from kvorum.cluster.membership import Cluster
@@ -22,15 +23,13 @@ from kvorum.state.apply.applier import Result
 
 
 @final
+@dataclass(eq=False)
 class Downgrade:
     """Validates, enables and cancels a downgrade. Each call returns the cluster version (``major.minor``)."""
 
-    def __init__(
-        self, cluster: Cluster, propose: Propose, linearizable_read: Callable[..., Awaitable[None]]
-    ) -> None:
-        self._cluster: Final = cluster
-        self._propose: Final = propose
-        self._linearizable_read: Final = linearizable_read
+    _cluster: Cluster
+    _propose: Propose
+    _linearizable_read: Callable[..., Awaitable[None]]
 
     async def validate(self, target: str) -> str:
         """Check that the cluster can be downgraded to the release ``target``.

@@ -240,7 +240,6 @@ class Backend:
         headroom_bytes: how much address space must be free, besides as much as is used.
         synced: whether LMDB's commits wait for the disk.
         member_sync: how a member syncs the file. With it, the syncs can be deferred (``syncs.py``).
-        before_commit: called before each commit, to write what must be in it.
         on_commit: called when a commit is durable, with the seconds of its write and its sync.
         is_new: whether this member has just written the file, so that its structure needs no check.
 
@@ -300,7 +299,6 @@ class Backend:
         headroom_bytes: int = MAP_HEADROOM_BYTES,
         synced: bool = True,
         member_sync: Sync | None = None,
-        before_commit: Callable[[], None] | None = None,
         on_commit: Callable[[float], None] | None = None,
         is_new: bool = False,
     ) -> None:
@@ -310,7 +308,9 @@ class Backend:
         self.commit_bytes = commit_bytes
         self._headroom = headroom_bytes
         self._synced: Final = synced
-        self.before_commit, self.on_commit = before_commit, on_commit
+        self.on_commit = on_commit
+        self.before_commit: Callable[[], None] | None = None
+        """Called before each commit, to write what must be in it."""
         self._failure: BackendError | None = None
         self._handed_out: Final[dict[bytes, Table]] = {}
         self.restarted_readers: Final[set[object]] = set()

@@ -42,7 +42,7 @@ from kvorum.storage.mvcc.checksum import CHECKSUM_BYTES
 from kvorum.storage.mvcc.key_log import KeyLog
 from kvorum.storage.mvcc.keyvalue import key_end, key_of, lease_field, parse_after_key
 from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, is_tombstone
-from kvorum.storage.mvcc.revision_list import RevisionList
+from kvorum.storage.mvcc.revision_list import RevisionList, offset_in
 
 _PACKED_PAST_BYTES: Final = 16 * REVISION_BYTES
 """A past up to this size is ``bytes``: small, but copied to grow. A longer one is a ``bytearray``."""
@@ -55,19 +55,9 @@ unpack_origin: Final = Struct(">12xQQ").unpack_from
 _VERSION_2: Final = (2).to_bytes(8, "big")
 
 
-def _bisect(past: bytes | bytearray, bound: bytes) -> int:
-    """Return the number of records in a past that are before the bound."""
-    low, high = 0, len(past) // REVISION_BYTES
-    # Most reads ask for recent revisions.
-    if high and past[-REVISION_BYTES:] < bound:
-        return high
-    while low < high:
-        middle = (low + high) >> 1
-        if past[middle * REVISION_BYTES : (middle + 1) * REVISION_BYTES] < bound:
-            low = middle + 1
-        else:
-            high = middle
-    return low
+def _offset(past: bytes | bytearray, bound: bytes) -> int:
+    """Return the size of a past's records before the bound. Most reads ask for recent revisions."""
+    return len(past) if past[-REVISION_BYTES:] < bound else offset_in(past, bound)
 
 
 def create_revision_in(state: bytes) -> int:
@@ -249,7 +239,7 @@ class KeyIndex:
         past = self._past.get(key)
         if past is None:
             return None
-        at = _bisect(past, bound) * REVISION_BYTES
+        at = _offset(past, bound)
         return bytes(past[at - REVISION_BYTES : at]) if at else None
 
     def has_past(self, key: bytes) -> bool:
@@ -261,7 +251,7 @@ class KeyIndex:
         past = self._past.get(key)
         if past is None:
             return b""
-        at = _bisect(past, revision + b"\0") * REVISION_BYTES if revision else 0
+        at = _offset(past, revision + b"\0") if revision else 0
         return bytes(past[at : at + limit * REVISION_BYTES])
 
     def get_at(self, key: bytes, main: int) -> bytes | None:
@@ -366,7 +356,7 @@ class KeyIndex:
         gone, cut = b"", 0
         rest = past if isinstance(past, bytes) else bytes(past[: 2 * REVISION_BYTES])
         if not rest.startswith(revision):
-            cut = _bisect(past, revision) * REVISION_BYTES
+            cut = _offset(past, revision)
             gone, rest = bytes(past[:cut]), bytes(past[cut : cut + 2 * REVISION_BYTES])
         if rest.startswith(revision):
             rest = rest[REVISION_BYTES:]

@@ -75,8 +75,6 @@ class RecordFile:
     Raises: as ``read_digests``.
     """
 
-    __slots__ = ("_written", "fatal_fault", "is_checked", "on_damage", "path", "tables")
-
     def __init__(self, path: str, env: lmdb.Environment, txn: lmdb.Transaction[bytes]) -> None:
         digests = read_digests(path, env, txn)
         self.path = path

@@ -92,7 +92,7 @@ def _without(data: bytes, revisions: list[bytes]) -> bytes:
     return b"".join(kept)
 
 
-def offset_in(part: bytes, start: bytes) -> int:
+def offset_in(part: bytes | bytearray, start: bytes) -> int:
     low, high = 0, len(part) // REVISION_BYTES
     while low < high:
         middle = (low + high) // 2

@@ -72,14 +72,13 @@ def fetch_batch(store: Store, revisions: list[bytes], most_bytes: int = STEP_BYT
 class Scan:
     """The keys of a range at one revision, in ascending or descending order.
 
-    Close it, or use it as a context manager: compactions wait for it.
+    Close it, or use it as a context manager: compactions wait for it. Each read may raise
+    StoreReplacedError.
 
     Args:
-        store: the store to read.
         current: the reader's current revision: the store's, or that of the reader's own transaction.
         key, range_end: as for ``Store.range``; not for a single key.
         revision: the revision to read, 0 for ``current``.
-        backwards: begin with the last key.
 
     Raises:
         CompactedError, FutureRevisionError: that revision cannot be read.
@@ -141,7 +140,7 @@ class Scan:
         return bool(self._unread)
 
     def read(self, limit: int = STEP_KEYS, most_bytes: int = STEP_BYTES) -> list[bytes]:
-        """Visit the next ``limit`` keys, fewer if their KeyValues reach ``most_bytes``; return the KeyValues."""
+        """Visit the next ``limit`` keys, fewer if they reach ``most_bytes``; return their KeyValues."""
         revisions = self._unread or self.step(limit)
         if 0 < len(self._unread) < min(len(self.fetched), limit) and not self._at_end:
             revisions += self.step(limit - len(revisions))  # a short batch would be copied once more
@@ -231,7 +230,7 @@ class Scan:
         return keys
 
     def fetch(self, states: list[bytes]) -> list[bytes]:
-        """Return the KeyValues of states or packed revisions: all, or only the first ones if they are large."""
+        """Return the KeyValues of states or packed revisions: all, or the first ones if they are large."""
         return self._fetch([state[:REVISION_BYTES] for state in states], STEP_BYTES)
 
     def _fetch(self, revisions: list[bytes], most_bytes: int) -> list[bytes]:
@@ -250,9 +249,8 @@ class Scan:
         If the range is a large part of the store, this is much faster than ``read``, because the records are
         read in the order in which they are stored.
 
-        Args:
-            wanted: returns False for a record that may be left out, which saves its lookup in the index.
-                It also gets old and deleted KeyValues. ``seen`` does not count what is left out.
+        ``wanted`` returns False for a record that may be left out, which saves its lookup in the index.
+        It also gets old and deleted KeyValues. ``seen`` does not count what is left out.
         """
         if self._position is None:
             most = _RECORDS_PER_KEY * (self._count_now or 0)
@@ -340,8 +338,6 @@ class HistoryPass:
 
     ``position`` is a lower bound of the revisions that are left.
     """
-
-    __slots__ = ("_backend", "position")
 
     def __init__(self, backend: Backend) -> None:
         self._backend: Final = backend

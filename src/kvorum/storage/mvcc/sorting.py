@@ -30,13 +30,7 @@ _FIELD: Final = itemgetter(0)
 
 @final
 class Sorter[Item]:
-    """Sorts key-values, or other items, by one of their fields.
-
-    Args:
-        field: returns the field to sort by.
-        descending: whether to return the largest first.
-        limit: the number of items to return; 0 for all.
-    """
+    """Sorts key-values, or other items, by one of their fields. It returns ``limit`` items, all if 0."""
 
     __slots__ = ("_descending", "_field", "_limit", "_run", "_runs")
 
@@ -79,7 +73,7 @@ class Sorter[Item]:
         runs = self._runs
         if len(runs) == 1:
             yield [*runs[0][:: -1 if self._descending else 1]]
-        elif runs:
+        else:
             yield from self._merge()
             yield from self.free()
 
@@ -152,11 +146,7 @@ class TopItems:
     """Keeps the first few of very many key-values, sorted by one of their fields, and no others.
 
     The key-values may be added in any order. Those that compare equal are returned in the order of their
-    keys.
-
-    Args:
-        field, descending: as for ``Sorter``.
-        limit: the number of key-values to return, ``MOST_TOP_ITEMS`` at most.
+    keys. ``limit`` is ``MOST_TOP_ITEMS`` at most.
     """
 
     __slots__ = ("_descending", "_field", "_found", "_last", "_limit")

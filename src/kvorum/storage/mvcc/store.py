@@ -21,21 +21,13 @@ to delete; the backend's ``key_value_bytes`` is the size of all records; the ind
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import nullcontext
-from typing import Final, Unpack, final
+from typing import Any, Final, Unpack, final
 
 from kvorum.base.keyset import KeySet, group_keys
 from kvorum.base.large_dict import LargeDict
-from kvorum.base.limits import (
-    BACKEND_BATCH_INTERVAL_SECONDS,
-    BACKEND_BATCH_LIMIT,
-    COMMIT_PART_BYTES,
-    INITIAL_MAP_BYTES,
-    MAP_HEADROOM_BYTES,
-    MAX_COMMIT_BYTES,
-    MIN_KEYS_TO_FREEZE,
-)
+from kvorum.base.limits import COMMIT_PART_BYTES, MIN_KEYS_TO_FREEZE
 from kvorum.base.steps import interruptible
 from kvorum.runtime import failpoint, garbage
 from kvorum.storage.mvcc.applied import AppliedPosition
@@ -50,7 +42,6 @@ from kvorum.storage.mvcc.maintenance.install import PreparedStore, put_in_place
 from kvorum.storage.mvcc.revision import main_of, pack_revision
 from kvorum.storage.mvcc.revision_list import RevisionList
 from kvorum.storage.mvcc.scan import CompactedError, FutureRevisionError
-from kvorum.storage.mvcc.sync_record import Sync
 from kvorum.storage.mvcc.unfinished import remove_unfinished
 from kvorum.storage.mvcc.view import RangeOptions, RangeResult, ReadView
 from kvorum.storage.mvcc.write import WriteTxn
@@ -139,41 +130,21 @@ class Store:
         cls,
         path: str,
         *,
-        clock: Callable[[], float],
-        batch_interval_seconds: float = BACKEND_BATCH_INTERVAL_SECONDS,
-        batch_limit: int = BACKEND_BATCH_LIMIT,
-        commit_bytes: int = MAX_COMMIT_BYTES,
-        map_bytes: int = INITIAL_MAP_BYTES,
-        headroom_bytes: int = MAP_HEADROOM_BYTES,
-        on_commit: Callable[[float], None] | None = None,
         beside_loop: bool = False,
         read_only: bool = False,
-        synced: bool = True,
-        member_sync: Sync | None = None,
         with_keys: bool = True,
+        **options: Any,
     ) -> Store:
         """Open or create the database file and build the index from it.
 
         The garbage collector is paused during loading, and the loaded keys are then frozen, because scanning
         them would free nothing. With ``beside_loop``, an event loop runs on another thread: the collector
         stays on, and no single step takes long. With ``read_only``, the file stays as it is, unless the
-        caller commits. Without ``synced``, commits do not wait for the disk. ``Backend`` explains
-        ``member_sync``. Without ``with_keys``, only the last record is loaded, for a tool that reads no keys.
+        caller commits. Without ``with_keys``, only the last record is loaded, for a tool that reads no keys.
+        The other ``options`` are those of ``Backend``.
         Raises BackendError.
         """
-        backend = Backend(
-            path,
-            clock=clock,
-            batch_interval_seconds=batch_interval_seconds,
-            batch_limit=batch_limit,
-            commit_bytes=commit_bytes,
-            map_bytes=map_bytes,
-            headroom_bytes=headroom_bytes,
-            on_commit=on_commit,
-            synced=synced,
-            member_sync=member_sync,
-            is_new=beside_loop,
-        )
+        backend = Backend(path, is_new=beside_loop, **options)
         try:
             with nullcontext() if beside_loop else garbage.paused():
                 store = cls(backend, with_keys)
@@ -189,11 +160,7 @@ class Store:
         return store
 
     def _load_position(self, newest_revision: int) -> None:
-        """Read the applied index and the compaction markers from the backend.
-
-        Args:
-            newest_revision: the main revision of the newest record, 0 if there is none.
-        """
+        """Read the applied index and the compaction markers from the backend."""
         self.applied.load()
         self.compactions.load()
         # The newest records may all have been tombstones that a compaction removed.
@@ -346,13 +313,8 @@ class Store:
     def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
         """Return the keys of a range, at the current revision or an older one.
 
-        Args:
-            key: the key, or the first key of the range.
-            range_end: the end of the range, exclusive. Empty: only ``key``. One zero byte: no upper bound.
-            options: see ``RangeOptions``.
-
-        Raises:
-            CompactedError, FutureRevisionError: that revision cannot be read.
+        ``range_end`` is exclusive. If it is empty, only ``key`` is read, and one zero byte is no upper bound.
+        Raises CompactedError or FutureRevisionError.
         """
         return self.read().range(key, range_end, **options)
 

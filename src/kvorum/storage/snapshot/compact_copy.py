@@ -1,7 +1,4 @@
-"""Copies the committed state of a member's database to a new file without free pages, in a separate process.
-
-Run it as ``python -m kvorum.storage.snapshot.compact_copy``.
-"""
+"""Copies the committed state of a member's database to a new file without free pages, in a separate process."""
 
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Writes a member's committed state as a bbolt file, in a separate process.
 
-Run it as ``python -m kvorum.storage.snapshot.export_bbolt``.
-
 Copying a million keys must not delay the member, and a thread beside the event loop would compete for the
 interpreter lock. LMDB lets another process read the last committed state for as long as that takes. The
 arguments identify the database (``mvcc.lmdb.files.FileIdentity``). The result says which state was exported:
@@ -61,9 +59,6 @@ class ExportResult:
         position = own_position(lambda key: view.get(META, key))
         conf_state = encode_conf_state(position.conf_state).hex()
         return cls(size, position.index, position.term, conf_state, v2_bytes, view.revision())
-
-    def to_line(self) -> bytes:
-        return json.dumps(asdict(self)).encode() + b"\n"
 
     @classmethod
     def from_line(cls, line: bytes) -> ExportResult:
@@ -141,7 +136,7 @@ def main(argv: Sequence[str]) -> int:
 def report(view: CommittedReader, size: int, v2: bytes) -> SnapshotPosition:
     """Write the result and the v2 tree to standard output. Returns the log position in the result."""
     result = ExportResult.of(view, size, len(v2))
-    sys.stdout.buffer.write(result.to_line())
+    sys.stdout.buffer.write(json.dumps(asdict(result)).encode() + b"\n")
     sys.stdout.buffer.write(v2)
     return result.position
 

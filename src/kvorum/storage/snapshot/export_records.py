@@ -1,7 +1,5 @@
 """Streams a member's committed state in the direct form (``record_stream.py``), in a separate process.
 
-Run it as ``python -m kvorum.storage.snapshot.export_records``.
-
 Standard output receives the same as from ``export_bbolt.py``, and then the stream. The exit codes are the
 same, too. The process keeps its read transaction until the member has taken the whole stream.
 """

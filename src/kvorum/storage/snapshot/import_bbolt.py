@@ -1,7 +1,5 @@
 """Converts a bbolt file to a Kvorum database, in a separate process.
 
-Run it as ``python -m kvorum.storage.snapshot.import_bbolt``.
-
 All pages and records of the file are checked, and so is its log position. The new database is durable, but
 does not yet have the name under which a member opens it.
 
@@ -65,7 +63,6 @@ def import_database(
     """Create the database ``target`` from the bbolt file ``source``.
 
     Args:
-        source: the bbolt file.
         target: a path where no file exists. After an error, the caller must remove the file.
         position: the snapshot's log position; None to use the file's own.
         v2: etcd's JSON of the v2 tree, or the database to copy it from. Without either, and without a
@@ -101,7 +98,9 @@ def write_database(
     try:
         count = sum(writer.append(name, records) for name, records in tables)
         if position is not None:
-            _write_position(writer, position)
+            writer.put(META, CONSISTENT_INDEX, position.index.to_bytes(8, "big"))
+            writer.put(META, TERM, position.term.to_bytes(8, "big"))
+            writer.put(META, CONF_STATE, encode_conf_state(position.conf_state))
         if isinstance(v2, bytes):
             load_v2(v2, writer)
         else:
@@ -140,12 +139,6 @@ def _import_members(writer: BulkWriter, position: SnapshotPosition | None) -> No
         adopt_members(writer, configured)
     except (ValueError, TypeError) as error:
         raise TreeError(f"the members in the v2 tree are not etcd's: {error}") from error
-
-
-def _write_position(writer: BulkWriter, position: SnapshotPosition) -> None:
-    writer.put(META, CONSISTENT_INDEX, position.index.to_bytes(8, "big"))
-    writer.put(META, TERM, position.term.to_bytes(8, "big"))
-    writer.put(META, CONF_STATE, encode_conf_state(position.conf_state))
 
 
 def main(argv: Sequence[str]) -> int:

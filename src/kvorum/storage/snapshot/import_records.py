@@ -1,7 +1,5 @@
 """Creates a database from a snapshot in the direct form (``record_stream.py``), in a separate process.
 
-Run it as ``python -m kvorum.storage.snapshot.import_records``.
-
 The stream comes on standard input, while the member receives it. If the member ends, the stream is
 incomplete, and this process ends too. The v2 tree, the members and the log position are written as by
 ``import_bbolt.py``.

@@ -62,7 +62,6 @@ def finish_install(directory: str, database: str, snapshot_index: int) -> bool:
 
     Args:
         directory: the snap directory; unused files in it are removed.
-        database: the member's own database.
         snapshot_index: index of the snapshot after which the log begins, 0 for none.
 
     Raises:

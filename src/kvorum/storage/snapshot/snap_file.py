@@ -83,14 +83,11 @@ def read_snap_file(path: str, disk: Disk | None = None) -> Snapshot:
 
 @final
 class Snapshotter:
-    """The .snap files of one directory. All methods wait for the disk."""
-
-    __slots__ = ("_clock", "_disk", "directory")
+    """The .snap files of a directory, which must exist. All methods wait for the disk."""
 
     def __init__(
         self, directory: str, *, disk: Disk | None = None, clock: Callable[[], float] = time.perf_counter
     ) -> None:
-        """The directory must exist."""
         self.directory: Final = directory
         self._disk: Final = disk or OsDisk()
         self._clock: Final = clock

@@ -49,7 +49,8 @@ def path(tmp_path):
     ],
 )
 def test_a_commit_outlives_a_failure_only_after_its_record(path, name, value):
-    with opened(path, member_sync=skip_sync, before_commit=lambda: None) as backend:
+    with opened(path, member_sync=skip_sync) as backend:
+        backend.before_commit = lambda: None
         backend.table(b"meta").put(b"k", b"v")
         with failing_at(name):
             backend.commit()

@@ -2,6 +2,7 @@
 
 import random
 import shutil
+from contextlib import closing
 from itertools import pairwise
 from pathlib import Path
 
@@ -247,7 +248,7 @@ def test_large_values_are_hashed_a_few_at_a_time(tmp_path: Path) -> None:
         with store.write() as txn:
             txn.put(b"%d" % number, bytes(1024 * 1024))
     hashes = store.hash_kv(), whole_hash(store)
-    with store.hash_kv_job() as revisions, store.hash_job() as database:
+    with store.hash_kv_job() as revisions, closing(store.hash_job()) as database:
         for job in (revisions, database):
             steps = 1
             while not job.step():
@@ -265,7 +266,7 @@ def test_databases_with_equal_contents_have_equal_hashes(tmp_path: Path) -> None
     assert whole_hash(one) != whole_hash(other)
     other.table(b"lease").put(b"1", b"")
     assert whole_hash(one) == whole_hash(other)
-    with one.hash_job() as job:
+    with closing(one.hash_job()) as job:
         while not job.step(7):
             with one.write() as txn:
                 txn.put(b"often", b"")

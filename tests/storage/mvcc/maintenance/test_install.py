@@ -6,6 +6,7 @@ import os
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -166,7 +167,7 @@ def test_hash_jobs_start_again(store: Store, tmp_path: Path) -> None:
     with (
         store.hash_kv_job() as current,
         store.hash_kv_job(3) as old,
-        store.hash_job() as whole,
+        closing(store.hash_job()) as whole,
     ):
         for job in (current, old):
             job.step(1)
@@ -221,7 +222,7 @@ def test_a_client_gets_no_hash_of_another_revision(store, tmp_path, revision, mo
     async def ask() -> int:
         loop, log = asyncio.get_running_loop(), Logger([])
         precedence = Precedence(store, loop, 0, Problems(log), log)
-        hashes = Hashes(store, loop, lambda work: work(), lambda: False, precedence)
+        hashes = Hashes(store, loop, lambda work: work(), precedence)
         asked = asyncio.create_task(hashes.hash_kv(revision))
         await asyncio.sleep(0)
         store.install(prepared)
@@ -243,7 +244,7 @@ def test_a_defragmentation_that_has_just_begun_ends_without_an_error(store: Stor
     async def defragment() -> None:
         loop, log = asyncio.get_running_loop(), Logger([])
         precedence = Precedence(store, loop, 0, Problems(log), log)
-        defragmenter = Defragmenter(store, loop, lambda work: work(), bool, precedence, log)
+        defragmenter = Defragmenter(store, loop, lambda work: work(), precedence, log)
         running = asyncio.create_task(defragmenter.run())
         while store.backend.changed is None:  # noqa: ASYNC110
             await asyncio.sleep(0)

@@ -16,7 +16,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, nullcontext, suppress
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple, final
 
 import lmdb
@@ -140,7 +140,6 @@ class CommittedReader(CommittedTables):
     """The last committed state of a database that another process has open. Use it as a context manager.
 
     Args:
-        path: the database file.
         map_bytes: address space, as much as the writer has.
         expected: the identity that the files must have; None for a database that no process has open.
         only: the tables whose structure is checked first, if no process has the file open; None for all.
@@ -229,7 +228,8 @@ class CommittedReader(CommittedTables):
             self._check_beside_writer()  # LMDB has many errors for a damaged page
             if isinstance(self._file.explain(error), DamagedDatabaseError):
                 self.verify()  # only the original can tell which of the two files is damaged
-            raise OSError(f"cannot copy the database to {path}: {_fault_of(error, path)}") from error
+            fault = error.fault if isinstance(error, DamagedDatabaseError) else cause_of(error, path)
+            raise OSError(f"cannot copy the database to {path}: {fault}") from error
 
     def _check_beside_writer(self) -> None:
         """Check the structure of a file that a member has open. Any other was checked at the start."""
@@ -248,10 +248,6 @@ class CommittedReader(CommittedTables):
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-def _fault_of(error: Exception, path: str) -> str:
-    return error.fault if isinstance(error, DamagedDatabaseError) else cause_of(error, path)
 
 
 def check_format(path: str) -> None:
@@ -275,8 +271,6 @@ def check_format(path: str) -> None:
 class BulkTable:
     """A table of a new database, with the methods of ``backend.Table`` that packages use to fill theirs."""
 
-    __slots__ = ("_writer", "name")
-
     def __init__(self, writer: BulkWriter, name: bytes) -> None:
         self._writer = writer
         self.name: Final = name
@@ -291,10 +285,9 @@ class BulkTable:
         return self._writer.delete(self.name, key)
 
     def iterate(self, start: bytes = b"", end: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-        for key, value in self._writer.records(self.name, start):
-            if end is not None and key >= end:
-                return
-            yield key, value
+        return takewhile(
+            lambda record: end is None or record[0] < end, self._writer.records(self.name, start)
+        )
 
 
 def _for_one_commit(

@@ -281,7 +281,6 @@ class PageFile:
         """Return the keys of a leaf page.
 
         Args:
-            number: the page.
             has_tables: whether it belongs to the table of tables.
             large: gets the position, first page and size of each value that is in overflow pages.
             values: gets the values, with an empty one for each of ``large``.

@@ -54,10 +54,8 @@ def check_structure(
     keeps it open: LMDB then reuses no page of that commit or of a later one.
 
     Args:
-        path: the database.
         tables: check only these and the table of tables, for a reader that needs no others.
         as_synced: check the last synced commit instead, to which a start returns (``sync_record.py``).
-        may_map: see ``PageFile``.
 
     Raises:
         DamagedDatabaseError: LMDB must not read the file.

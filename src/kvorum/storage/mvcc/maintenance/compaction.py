@@ -80,10 +80,6 @@ def _marker_bytes(main: int) -> bytes:
     return etcd_key(pack_revision(main, 0))
 
 
-def _stopped_clock() -> float:
-    return 0.0
-
-
 @final
 class Compactions:
     """The compactions of a store: how far they have come, which are pending, and what they wait for.
@@ -198,7 +194,7 @@ class Compactions:
 
     def finish(self) -> None:
         """Run all pending compactions to the end, however long that takes (for tools)."""
-        while not self.step(1.0, _stopped_clock):
+        while not self.step(1.0, lambda: 0.0):
             self.check_can_finish()
             assert not self._holds, "a defragmentation is running"
 
@@ -234,22 +230,6 @@ class Compactions:
 @final
 class Compaction:
     """One compaction, at ``revision``. Call ``step`` until it returns True."""
-
-    __slots__ = (
-        "_bound",
-        "_buckets",
-        "_doomed",
-        "_found",
-        "_hasher",
-        "_pass",
-        "_recent",
-        "_scanned",
-        "_store",
-        "_touched",
-        "_verified",
-        "previous",
-        "revision",
-    )
 
     def __init__(self, store: Store, revision: int, previous: int | None) -> None:
         """``previous`` is the revision of the last compaction, or None if that was not complete."""

@@ -37,7 +37,7 @@ class ReplacedError(Exception):
 
 @final
 class DatabaseCopy:
-    """The new file. All methods run on one thread; ``Defragmentation.complete`` may follow on another."""
+    """The new file. Suspend its backend before another thread continues with it."""
 
     def __init__(self, path: str, like: Backend, last_revision: bytes) -> None:
         """Open the copy, and remove the records after ``last_revision``, which may be incomplete.
@@ -65,14 +65,6 @@ class DatabaseCopy:
     def commit(self) -> None:
         """Make the changes durable. Raises BackendError if the disk fails or is full."""
         self.backend.commit()
-
-    def suspend(self) -> None:
-        """Release the file, so that another thread can continue. Nothing may be written and not committed."""
-        self.backend.suspend()
-
-    def resume(self) -> None:
-        """Continue on the calling thread."""
-        self.backend.resume()
 
 
 @final
@@ -135,12 +127,12 @@ class Defragmentation:
             ReplacedError: a snapshot has been installed.
             OSError: the member's directory was deleted, and the copy with it.
         """
-        copy.resume()
+        copy.backend.resume()
         copy.write(taken)
         while changes := self.take():
             copy.write(changes)
         copy.commit()
-        copy.suspend()
+        copy.backend.suspend()
         self._store.backend.check_copy(copy.backend)
         os.stat(copy.backend.path)  # a failure of ``replace`` would end the member, and close its last copy
 

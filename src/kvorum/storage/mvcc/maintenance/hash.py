@@ -75,20 +75,6 @@ def _hash_records(keys: list[bytes], stored: list[bytes], crc: int) -> int:
 class KeyHasher:
     """Hashes the records up to a revision. For ``step``, compactions above ``compact_revision`` wait."""
 
-    __slots__ = (
-        "_crc",
-        "_crc_if_none_kept",
-        "_has_begun",
-        "_is_compaction",
-        "_keeps",
-        "_keeps_tombstone",
-        "_lower",
-        "_pass",
-        "_revision",
-        "_store",
-        "_upper",
-    )
-
     def __init__(
         self, store: Store, revision: int, compact_revision: int, *, is_compaction: bool = False
     ) -> None:
@@ -275,9 +261,3 @@ class HashJob:
     def close(self) -> None:
         self._backend.restarted_readers.discard(self)
         self._snapshot.close()
-
-    def __enter__(self) -> HashJob:
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        self.close()

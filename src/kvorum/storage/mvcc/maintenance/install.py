@@ -30,8 +30,6 @@ class PreparedStore:
     ``store`` is suspended: only its revision and the fields read by ``Store.install`` may be used.
     """
 
-    __slots__ = ("path", "store")
-
     def __init__(self, path: str, store: Store) -> None:
         self.path: Final = path
         self.store: Final = store
