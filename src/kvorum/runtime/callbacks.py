@@ -12,7 +12,6 @@ from kvorum.errors import INTERNAL, known_error
 from kvorum.telemetry.logging import Logger
 
 ERR_CALLBACK_FAILED: Final = known_error(INTERNAL, "internal error")
-"""The response to a request whose callback failed."""
 
 
 def call_back[*Arguments](

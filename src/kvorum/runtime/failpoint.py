@@ -160,7 +160,6 @@ ETCD_NAMES: Final = {
     "compactAfterAcquiredBatchTxLock": "backend_before_compact_slice",
     **{name: name for name in NAMES if not name.islower()},
 }
-"""etcd's names (3.4 to 3.7) and the failpoints that they set."""
 
 
 enabled: bool = False
@@ -224,7 +223,6 @@ class _Rule:
         self.terms: Final = terms
         self.fired = 0
         self.woken: Final = threading.Event()
-        """Ends the sleeps of this rule when it is set."""
 
     def take(self) -> _Term | None:
         for term in self.terms:
@@ -249,8 +247,7 @@ sent."""
 def configure(spec: str, seed: int = 0) -> None:
     """Enable the failpoints in ``spec`` and disable all others. An empty spec disables all.
 
-    Raises:
-        ValueError: There is no such failpoint or action.
+    Raises ValueError.
     """
     rules: dict[str, dict[str, _Rule]] = {}
     for text in filter(None, (part.strip() for part in spec.split(";"))):
@@ -276,9 +273,7 @@ def configure(spec: str, seed: int = 0) -> None:
 def set_terms(name: str, text: str) -> None:
     """Set a failpoint, by etcd's name, to gofail terms: ``panic``, ``3*off->50.0%sleep("1s")``.
 
-    Raises:
-        KeyError: etcd has no such failpoint, or Kvorum has no matching place.
-        ValueError: The terms are invalid.
+    Raises KeyError or ValueError.
     """
     place = ETCD_NAMES[name]
     terms = [_read_term(part) for part in text.split("->")]

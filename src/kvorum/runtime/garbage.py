@@ -42,7 +42,6 @@ _scans_all = True
 _left = 0
 """The number of memory blocks in use after the last such collection."""
 _freezers: Final[WeakSet[Freezer]] = WeakSet()
-"""The freezers of all large work that has not ended."""
 
 
 @final

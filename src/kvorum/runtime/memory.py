@@ -32,7 +32,6 @@ class PoolShare(NamedTuple):
     max_bytes: int
     """A larger pool would only make the queues longer."""
     policy: str
-    """What happens when the pool is full."""
     holds_requests: bool = False
     """Whether the pool has room for four of the largest requests, however small the budget is."""
 
@@ -76,7 +75,6 @@ class Pool:
         self.owners: Final[dict[object, int]] = {}
         """The bytes of each owner that has some, as counted by ``add``."""
         self.closed_total = 0
-        """Connections that were closed to make room."""
         self.on_closed: Callable[[], None] = lambda: None
 
     def count_closed(self) -> None:

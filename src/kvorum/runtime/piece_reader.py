@@ -29,8 +29,7 @@ class PieceReader:
     def read(self, wanted_bytes: int = 0) -> bytes:
         """Return the next bytes, which takes about a millisecond at most. Returns b"" at the end.
 
-        Raises:
-            EtcdError: as ``DeferredPiece.read``.
+        Raises as ``DeferredPiece.read``.
         """
         if not self._pieces:
             return b""

@@ -35,7 +35,6 @@ class Share(NamedTuple):
     least_seconds: float
     most_seconds: float
     step_seconds: float = 0.00003
-    """The estimate for one step."""
     rest_turns: int = 0
     """Turns that the lane leaves out after it has used up its share. A small request takes up to four."""
 

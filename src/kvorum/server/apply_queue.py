@@ -35,7 +35,6 @@ LONGEST_JOB_GAP_SECONDS: Final = 1.0
 """The longest such gap. Other writes wait during it."""
 
 _WAKE_CHECK_SECONDS: Final = 0.1
-"""How often the delay of a failpoint checks whether it was ended."""
 
 
 @final
@@ -73,7 +72,6 @@ class ApplyQueue:
         self._freezer: Freezer | None = None
         self._long_since = 0.0
         self._long_ended = -inf
-        """When the last long entry ended."""
         self._gap_until = 0.0
         """Until when entries wait, so that background jobs get the store."""
         self._is_deferred = False

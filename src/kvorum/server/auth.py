@@ -69,7 +69,6 @@ class Auth:
         self.when_narrowed: Final[list[Callable[[], None]]] = []
         """The checks of open calls. They run as soon as a client may have lost a permission."""
         self.has_old_peers: Callable[[], bool] = lambda: False
-        """As for ``SimpleTokens``."""
         self.tokens: Final[TokenProvider] = options.tokens or SimpleTokens(
             timers.time, options.token_ttl_seconds, has_old_peers=lambda: self.has_old_peers()
         )
@@ -97,7 +96,6 @@ class Auth:
         self._confirmed_read = 0
         self._waiting: Final[list[_WaitingCall]] = []
         self._waiting_bytes = 0
-        """The memory of these calls."""
 
     def reload(self) -> None:
         """Reload the users after a snapshot has replaced the store.

@@ -16,7 +16,6 @@ from kvorum.runtime.helpers.process import ProcessResult
 from kvorum.storage.mvcc.lmdb.walk import proven_damage
 
 CRASHES: Final = (-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT)
-"""The exit statuses that damage can cause."""
 
 
 async def explained(done: ProcessResult, path: str) -> ProcessResult:

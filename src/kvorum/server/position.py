@@ -9,7 +9,6 @@ from kvorum.raft.reads import confirm_each_other
 from kvorum.server.integrity import Integrity
 
 _FORMER_LEADERS: Final = 32
-"""How many changes of the leader a member remembers."""
 
 
 @final
@@ -30,7 +29,6 @@ class MemberPosition:
         """How often the member has got a leader, also the same one again. Losing one does not count."""
         self.applied_index = applied_index
         self.integrity: Final = integrity
-        """What the member may do with its data."""
         self.on_ignored_heartbeat: Callable[[int], None] | None = None
         """Called with the sender of each current heartbeat, while the member may not vote."""
         self.begun_term = 0

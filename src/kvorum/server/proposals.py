@@ -38,7 +38,6 @@ type Done = Callable[[Result], None]
 type ProposeWrite = Callable[[int, bytes, Done, object, bytes], None]
 """A step on the way of a client's write to ``Proposer.propose``, with the same arguments."""
 type ProposeAsLeader = Callable[[Sequence[tuple[int, bytes, Done]]], None]
-"""The type of ``Proposer.propose_as_leader``."""
 
 _BATCH_BYTES: Final = 4 * limits.RAFT_MAX_SIZE_PER_MESSAGE
 """Proposals passed to Raft at once. Larger messages would delay the heartbeats behind them."""
@@ -162,8 +161,7 @@ class Proposals:
             parsed: the parsed form of ``body``, kept so that applying need not parse it again.
             identity: the client's encoded ``Identity``.
 
-        Raises:
-            EtcdError: ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS.
+        Raises ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS.
         """
         pool = self._pool
         if applied_gap > limits.MAX_GAP_BETWEEN_APPLY_AND_COMMIT or (pool.used > pool.limit and pool.is_full):

@@ -33,7 +33,6 @@ class Proposer:
     unapplied: Pool
     """The size of the committed entries that wait to be applied."""
     root: Callable[[], bytes]
-    """Returns the member's own identity."""
     schedule_round: Callable[[], None]
     is_stopped: bool = False
 
@@ -43,9 +42,7 @@ class Proposer:
         """Propose a request; ``done`` is called with the result of applying it.
 
         ``parsed`` and ``identity`` are as in ``Applier.apply``. ``parsed`` must not be modified afterwards.
-
-        Raises:
-            EtcdError: ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, or a refusal.
+        Raises ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, or a refusal.
         """
         self.check_may_acknowledge()
         if self.is_full():

@@ -65,7 +65,6 @@ class Turns:
 
 
 _turns: Final[dict[asyncio.AbstractEventLoop, Turns]] = {}
-"""The turns for the loop of each member."""
 
 
 class ProcessResult(NamedTuple):
@@ -73,7 +72,6 @@ class ProcessResult(NamedTuple):
 
     code: int
     first_line: bytes
-    """The first line of standard output."""
     rest: bytes
     """What follows that line. It may be very large."""
     error: str

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Final
 
 COMMIT_FILE: Final = "commit.txt"
-"""The file in the package in which a build records its commit."""
 
 
 def build_kind() -> str:

@@ -45,7 +45,6 @@ class FileSource[T]:
         self.failure = ""
         """Why the present files cannot be loaded, or "" if they can."""
         self.latest: T = load()
-        """The newest valid value."""
 
     @property
     def is_due(self) -> bool:

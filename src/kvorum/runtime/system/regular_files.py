@@ -36,8 +36,7 @@ def check_readable(path: str) -> None:
 def read_file(path: str) -> bytes:
     """Return the content of a file that a flag names, such as a certificate. A pipe is read only once.
 
-    Raises:
-        OSError: the file cannot be read, or is too large.
+    Raises OSError.
     """
     if os.path.isfile(path):
         return _read(path)

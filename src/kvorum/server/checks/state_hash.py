@@ -31,7 +31,6 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.tables import NODE_TABLE, client_node_checksums
 
 type StateHash = dict[str, str]
-"""The hash of each part, by its name."""
 USERS: Final = "users"
 LEASES: Final = "leases"
 V2_KEYS: Final = "v2 keys"

@@ -20,14 +20,12 @@ from kvorum.storage.mvcc.errors import BackendError
 from kvorum.storage.mvcc.store import Store
 
 _AUTH_TABLES: Final[dict[bytes, type[ProtobufMessage]]] = {b"authUsers": User, b"authRoles": Role}
-"""The message type of each table's records."""
 
 
 def check_tables(store: Store, minimum_ttl: int = 0) -> Lessor:
     """Read the tables as a member does when it starts. Returns the leases, still without their keys.
 
-    Raises:
-        BackendError: a table has an unreadable record.
+    Raises BackendError.
     """
     try:
         decode_conf_state(store.applied.conf_state)

@@ -34,7 +34,6 @@ class _LastIndexes:
     def __init__(self) -> None:
         self._indexes: Final[OrderedDict[tuple[int, int], int]] = OrderedDict()
         self.read_index = 0
-        """The last entry that was searched."""
 
     def get(self, number: int, lease_id: int) -> int:
         return self._indexes.get((number, lease_id), 0)

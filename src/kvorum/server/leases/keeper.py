@@ -370,8 +370,7 @@ class Leases:
     def keys_in_steps(self, lease_id: int, keep: Keep = keep_in_memory) -> Steps[list[Piece]]:
         """Return the keys of a lease as a part of ``describe``'s response, serialized, in pieces.
 
-        Raises:
-            StoreReplacedError: a snapshot has replaced the leases; begin again.
+        Raises StoreReplacedError.
         """
         generation = self.lessor.generation
         writer = PieceWriter(keep)

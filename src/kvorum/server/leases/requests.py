@@ -147,9 +147,7 @@ class LeaseRequests[T]:
         """Return the result for each lease, with as many attempts as it takes.
 
         ``client`` is the connection that asks. The timeout counts from ``began``, or else from now.
-
-        Raises:
-            EtcdError: ERR_NO_LEADER, ERR_TIMEOUT, or the errors of a refused proposal.
+        Raises ERR_NO_LEADER, ERR_TIMEOUT, or the errors of a refused proposal.
         """
         deadline = (self.timers.time() if began is None else began) + self.timeout_seconds
         found: dict[int, T] = {}

@@ -81,9 +81,7 @@ class Hashes:
         ``client`` is the connection that asks, or None for members. They take turns.
 
         For the revision of one of the last compactions, return the hash from before that compaction.
-
-        Raises:
-            EtcdError: ERR_COMPACTED, ERR_FUTURE_REV, ERR_STOPPED.
+        Raises ERR_COMPACTED, ERR_FUTURE_REV, ERR_STOPPED.
         """
 
         def begin() -> Job[HashKvResult]:
@@ -240,7 +238,6 @@ class BackgroundJobs:
         self.hashes: Final = Hashes(store, timers, run_or_stop_member, self.precedence)
         self.defragmenter: Final = Defragmenter(store, timers, run_or_stop_member, self.precedence, log)
         self._compaction_waiters: Final[deque[tuple[int, Callable[[], None]]]] = deque()
-        """Callbacks, each with the revision of the compaction for which it waits."""
         self._puts = 0
         """How many puts the store had done at the last slice."""
         self._operations = 0
@@ -275,7 +272,7 @@ class BackgroundJobs:
         if self._compacting or self._store.compactions.is_pending:
             self._compaction_waiters.append((self._store.compact_revision, callback))
         else:
-            self._store.backend.syncs.when_durable(partial(call_back, self._log, callback))
+            self._store.backend.syncs.when_durable(partial(self._answer, callback))
 
     def _compact(self) -> None:
         if self.precedence.is_stopped:
@@ -297,7 +294,10 @@ class BackgroundJobs:
         if failpoint.enabled:
             failpoint.hit("compactAfterSetFinishedCompact")
         while waiters and (done or waiters[0][0] <= store.compactions.finished_revision):
-            store.backend.syncs.when_durable(partial(call_back, self._log, waiters.popleft()[1]))
+            store.backend.syncs.when_durable(partial(self._answer, waiters.popleft()[1]))
+
+    def _answer(self, callback: Callable[[], None]) -> None:
+        call_back(self._log, callback)
 
     def _next_pause(self, work: int) -> float:
         """Return the seconds to wait after a slice that has handled ``work`` changes.
@@ -318,7 +318,6 @@ class BackgroundJobs:
         return self._pause_seconds
 
     def _compact_slice(self) -> bool:
-        """Run one slice, which may finish several small compactions. Returns True if none is left."""
         store, clock = self._store, self._timers.time
         to_keep_up = (store.counters.puts - self._puts) * COMPACTION_SECONDS_PER_PUT
         self._puts = store.counters.puts

@@ -30,9 +30,6 @@ class Note:
     former_leaders: tuple[tuple[int, int], ...] = ()
     """The last leaders that the member saw replaced: the ID, and how many milliseconds ago."""
 
-    def encode(self) -> bytes:
-        return json_text(asdict(self)).encode()
-
 
 def serve_note(http: HttpServer, node: Node, priority: Callable[[], int], *, stays_learner: bool) -> None:
     """Serve this member's note. ``stays_learner`` is an explicit ``--auto-promote-learners=false``."""
@@ -42,7 +39,7 @@ def serve_note(http: HttpServer, node: Node, priority: Callable[[], int], *, sta
         former = tuple((leader, round((now - at) * 1000)) for leader, at in position.former_leaders)
         is_defragmenting = node.background_jobs.defragmenter.is_running
         note = Note(position.member_id, priority(), is_defragmenting, stays_learner, former)
-        return HttpResponse(200, note.encode(), (APPLICATION_JSON,))
+        return HttpResponse(200, json_text(asdict(note)).encode(), (APPLICATION_JSON,))
 
     http.route("GET", PATH, answer)
 

@@ -50,7 +50,6 @@ class PeerHash:
     hash: int
     compact_revision: int
     revision: int
-    """The member's current revision."""
 
 
 @final

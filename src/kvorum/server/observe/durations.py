@@ -17,7 +17,6 @@ from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Histogram, Labels, histogram
 
 _NOTHING: Final = -1
-"""Not the number of any request."""
 
 
 @final

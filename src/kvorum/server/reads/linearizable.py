@@ -27,7 +27,6 @@ READ_INDEX_RETRY_SECONDS: Final = 0.5
 """ReadIndex is requested again after this time without an answer (etcd ``readIndexRetryTime``)."""
 
 _CALL_BYTES: Final = 2048
-"""Memory of a waiting call, beside its request."""
 
 READS_PER_ROUND: Final = 1024
 """Reads that one round of the Ready loop answers, 10 µs each. Without a leader, 100,000 of them may wait."""
@@ -77,7 +76,6 @@ class _Batch:
         self.reads = reads
         self.priority_reads = priority
         self.size: Final = size
-        """The memory of ``reads``."""
         self.contexts: Final[list[bytes]] = []
         """One for each request. The batch's deadline limits their number."""
         self.began: Final = now

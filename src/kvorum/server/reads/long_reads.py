@@ -68,7 +68,6 @@ class _Awaited[T]:
         self._steps: Steps[T] | None = None
 
     def step(self) -> bool:
-        """Run one step. Returns True when the result is set, or the read is cancelled or waits for room."""
         if not self.value.done():
             try:
                 if self._steps is None:
@@ -169,7 +168,6 @@ class LongReads:
         self._partial: Final = memory.partial_responses
         self._taken_bytes: Final = taken_bytes
         self._new: Final[RoundRobin[LongRead]] = RoundRobin()
-        """The reads that wait for their first step."""
         self._long: Final = _Slots(limits.MAX_LONG_READS, sys.maxsize, _never, self._partial)
         self._short: Final = _Slots(
             4 * limits.MAX_LONG_READS, SHORT_READ_STEPS, self._long.add, self._partial

@@ -54,9 +54,7 @@ class Reader:
         A health check does not wait for log entries that take long to apply. It fails while writes time out
         because of the disk. ``request_bytes`` is the size of a client's request that the caller keeps
         meanwhile. Without one, the read has priority, so it does not wait behind those of clients.
-
-        Raises:
-            EtcdError: ERR_TIMEOUT, ERR_LEADER_CHANGED, ERR_STOPPED, ERR_REQUEST_TOO_MANY_REQUESTS.
+        Raises ERR_TIMEOUT, ERR_LEADER_CHANGED, ERR_STOPPED, ERR_REQUEST_TOO_MANY_REQUESTS.
         """
         if is_health_check and self.stalls.do_writes_time_out():
             raise ERR_TIMEOUT

@@ -72,9 +72,7 @@ _CLOSED_AT_ONCE_BYTES: Final = 8 * 1024 * 1024
 """A larger file is closed in a thread, because the kernel takes long to free its pages."""
 _SHRINK_STEP_BLOCKS: Final = 16
 _REPORTED_SECONDS: Final = 60.0
-"""How long a refused or ended call counts as a problem."""
 _DISK_AVOIDED_SECONDS: Final = 60.0
-"""How long memory is preferred after a write to the file has failed."""
 _MEMORY_SHARE: Final = 0.75
 """How far blocks in memory may fill the pool of responses. The rest is for watch events and small calls."""
 _DISK_IS_LOW: Final = "the member's disk is nearly full"

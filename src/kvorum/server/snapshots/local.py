@@ -150,7 +150,6 @@ class Snapshots:
         self.new_bytes = sum(len(entry.data) for entry in applied)
         """The size of the entries that were committed since the last snapshot. The caller adds to it."""
         self.is_installing = False
-        """Whether a snapshot from the leader has arrived and is not installed yet."""
 
     def save_received(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
         """Write the ``.snap`` file of a snapshot from the leader; its data is only in the database."""

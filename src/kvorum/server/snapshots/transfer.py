@@ -62,14 +62,11 @@ SNAPSHOT_RELEASE_DELAY_SECONDS: Final = 30.0
 """How long the log is kept after a snapshot was sent to a member, so that the member can catch up from there
 (etcd ``etcdserver/server.go``: ``releaseDelayAfterSnapshot``)."""
 SNAPSHOT_READ_AHEAD_BYTES: Final = 4 * 1024 * 1024
-"""How far the kernel is asked to read ahead in a snapshot file."""
 SNAPSHOT_WRITE_BYTES: Final = 1024 * 1024
-"""Bytes of a received snapshot gathered before they are written."""
 MAX_PREPARED_SNAPSHOTS: Final = 2
 """Received databases that wait for Raft to accept them, each with its keys in memory. The leader sends one; a
 former leader may have sent another."""
 PREPARED_SNAPSHOT_CHECK_SECONDS: Final = 10.0
-"""How often prepared databases are checked for being older than the log."""
 
 
 _POLL_SECONDS: Final = 0.01
@@ -532,7 +529,6 @@ class SnapshotSink:
         return index in self._prepared
 
     def discard(self, index: int) -> None:
-        """Delete the database received for the snapshot at ``index``, because it will not be installed."""
         prepared = self._prepared.pop(index, None)
         if prepared is not None:
             asyncio.get_running_loop().run_in_executor(self._thread, self._remove, prepared)
@@ -627,8 +623,7 @@ class SnapshotSink:
     def _open(self, path: str) -> _ReceivedStore:
         """Open a received database and load everything that the member keeps in memory; runs in a thread.
 
-        Raises:
-            BackendError: the database contradicts itself or has an unreadable record.
+        Raises BackendError.
         """
         loaded: list[LoadedState] = []
 

@@ -79,8 +79,7 @@ class OldReleaseError(Exception):
 def parse_version(text: str) -> Version:
     """Parse ``major.minor.patch``, optionally followed by a semver pre-release or build suffix.
 
-    Raises:
-        ValueError: the text is not a version.
+    Raises ValueError.
     """
     match = _VERSION.fullmatch(text)
     if match is None:

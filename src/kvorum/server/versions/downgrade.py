@@ -8,6 +8,7 @@ recorded in the log. It ends when all members run the older release, or when it 
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import final
@@ -78,10 +79,8 @@ class Downgrade:
 def cluster_version(text: str) -> Version:
     """Return the cluster version of a release. Raises EtcdError: ERR_WRONG_DOWNGRADE_VERSION_FORMAT."""
     for candidate in (text, f"{text}.0"):
-        try:
+        with suppress(ValueError):
             return parse_version(candidate).of_cluster
-        except ValueError:
-            continue
     raise errors.ERR_WRONG_DOWNGRADE_VERSION_FORMAT
 
 

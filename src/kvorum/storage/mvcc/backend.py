@@ -88,7 +88,6 @@ _BBOLT_LEASE_BYTES: Final = 28
 """The least that a lease takes in etcd's file: a leaf element of 16, a key of 8, and a record of 4."""
 
 ReadError: Final = lmdb.Error
-"""What a read raises if the database is closed or has failed."""
 
 
 @final
@@ -243,8 +242,7 @@ class Backend:
         on_commit: called when a commit is durable, with the seconds of its write and its sync.
         is_new: whether this member has just written the file, so that its structure needs no check.
 
-    Raises:
-        BackendError: the file cannot be opened, or is damaged.
+    Raises BackendError.
     """
 
     __slots__ = (
@@ -321,7 +319,6 @@ class Backend:
         Those of the key table are left out."""
         self.commits = 0
         self.commit_seconds = 0.0
-        """How long the last commit took."""
         self.pending = self.pending_bytes = self.size = self._in_use = 0
         self.key_value_bytes = 0
         """The size of all values in the key table. The store counts them when it loads or changes them."""
@@ -347,7 +344,6 @@ class Backend:
         except (lmdb.Error, OSError) as error:
             raise BackendError(f"cannot open the database {path}: {cause_of(error, path)}") from error
         self.keys: TableRecords = self.file.tables[KEY_TABLE]
-        """The key table."""
 
     def _open(self, map_bytes: int, synced: bool) -> None:
         self._env: lmdb.Environment = open_file(self.path, map_size=map_bytes, sync=synced)
@@ -423,8 +419,7 @@ class Backend:
     def open_aside(self, path: str) -> Backend:
         """Open another database with as much address space, to exchange contents with it later.
 
-        Raises:
-            BackendError: the file cannot be opened.
+        Raises BackendError.
         """
         return Backend(
             path,
@@ -440,10 +435,7 @@ class Backend:
         """Exchange databases with another backend, which must be suspended and is suspended afterwards.
 
         Uncommitted changes of this backend are lost and its snapshots are closed. Existing ``Table`` objects
-        use the new database; tables that it lacks are created.
-
-        Raises:
-            BackendError: the disk failed, now or before.
+        use the new database; tables that it lacks are created. Raises BackendError.
         """
         if self._failure is not None:
             raise self._failure
@@ -596,7 +588,6 @@ class Backend:
     # --- tables, readers, sizes ---------------------------------------------------------------------------
 
     def table(self, name: bytes) -> Table:
-        """Return the table with this name; create it in the open transaction if it does not exist."""
         table = self._handed_out.get(name)
         if table is None:
             table = self._handed_out[name] = Table(self, self._records_of(name))

@@ -96,13 +96,11 @@ _VARINT: Final = rb"(%b)" % _NUMBER
 _match_revisions: Final = re.compile(
     rb"(?:\x10%b)?(?:\x18%b)?(?:\x20%b)?" % (_VARINT, _VARINT, _VARINT)
 ).match
-"""Match create revision, mod revision and version after the key."""
 
 _skip_revisions: Final = re.compile(rb"\x10%b\x18%b\x20%b" % (_NUMBER, _NUMBER, _NUMBER)).match
 """Match the same if all three are there. The pattern has no groups and no options, which halves its time."""
 
 _match_creation: Final = re.compile(rb"\x10%b\x18\1\x20\x01" % _VARINT).match
-"""Match a create revision equal to the mod revision, and version 1."""
 
 
 def is_creation(kv: bytes) -> bool:

@@ -70,16 +70,12 @@ _SUSPECT_TEXTS: Final = ["MDB_", *map(os.strerror, (errno.EINVAL, errno.EFAULT, 
 
 @final
 class RecordFile:
-    """The tables of an open file.
-
-    Raises: as ``read_digests``.
-    """
+    """The tables of an open file. Raises as ``read_digests``."""
 
     def __init__(self, path: str, env: lmdb.Environment, txn: lmdb.Transaction[bytes]) -> None:
         digests = read_digests(path, env, txn)
         self.path = path
         self.is_checked: Final = digests is not None
-        """Whether the format has checksums."""
         self.fatal_fault = ""
         """The fault of a damaged page, after which LMDB refuses the transaction."""
         self.on_damage: Callable[[DamagedDatabaseError], None] | None = None
@@ -468,7 +464,6 @@ class TableRecords:
 
 
 def _take(source: Iterator[tuple[bytes, bytes]], count: int, most_bytes: int) -> tuple[list[bytes], int]:
-    """Return the keys and stored values of the next records in turn, and the size of the values."""
     parts: list[bytes] = []
     size = 0
     for key, stored in source:

@@ -20,9 +20,7 @@ if TYPE_CHECKING:
     from kvorum.storage.mvcc.store import Store
 
 STEP_KEYS: Final = 512
-"""Number of keys read in one step."""
 STEP_BYTES: Final = 1024 * 1024
-"""A step ends after this many bytes of KeyValues, or of keys."""
 FETCHED_AT_ONCE: Final = 64
 """The maximum number of KeyValues in a small range, which is read without a scan."""
 _CHANGES_PER_KEY: Final = 8
@@ -51,8 +49,7 @@ class StoreReplacedError(Exception):
 def main_of_read(store: Store, current: int, revision: int) -> int:
     """Return the main revision to read for a requested ``revision``, in a view at ``current``.
 
-    Raises:
-        CompactedError, FutureRevisionError: that revision cannot be read.
+    Raises CompactedError or FutureRevisionError.
     """
     if revision <= 0 or revision == current:
         return current
@@ -64,7 +61,6 @@ def main_of_read(store: Store, current: int, revision: int) -> int:
 
 
 def fetch_batch(store: Store, revisions: list[bytes], most_bytes: int = STEP_BYTES) -> list[bytes]:
-    """Fetch the KeyValues of packed revisions: all of them, or only the first ones if they are large."""
     return store.backend.keys.fetch(store.backend.txn, revisions, most_bytes)
 
 
@@ -80,8 +76,7 @@ class Scan:
         key, range_end: as for ``Store.range``; not for a single key.
         revision: the revision to read, 0 for ``current``.
 
-    Raises:
-        CompactedError, FutureRevisionError: that revision cannot be read.
+    Raises CompactedError or FutureRevisionError.
     """
 
     __slots__ = (

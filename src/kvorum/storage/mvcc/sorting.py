@@ -24,7 +24,6 @@ _SAMPLES: Final = 4 * RUN_SIZE
 """The number of samples that determine the parts; sorting their fields takes 4 ms."""
 _RUNS_FREED_AT_ONCE: Final = 16
 MOST_TOP_ITEMS: Final = 1024
-"""The largest limit of ``TopItems``."""
 _FIELD: Final = itemgetter(0)
 
 

@@ -302,7 +302,6 @@ class Store:
         return ReadView(self)
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the serialized KeyValue of a key at the current revision, None if the key does not exist."""
         is_ahead = self.paused or self._is_abandoned
         found = self.index.get_at(key, self.revision) if is_ahead else self.index.get(key)
         return None if found is None else self.record(found)
@@ -396,9 +395,7 @@ class Store:
     def hash_kv_job(self, revision: int = 0) -> HashKvJob:
         """Begin a HashKV at a revision, 0 for the current one; see ``maintenance/hash.py``.
 
-        Raises:
-            CompactedError: the revision is below the compact revision.
-            FutureRevisionError: the revision is above the current one.
+        Raises CompactedError or FutureRevisionError.
         """
         if 0 < revision < self.compact_revision:
             raise CompactedError

@@ -62,7 +62,6 @@ class Syncs:
         self.log_index = 0
         """How far the log on disk reached when the member stopped. The Ready loop sets it."""
         self.unsynced = 0
-        """The number of commits that are not durable."""
         self._clock: Final = clock
         self._failed: Final = failed
         self._report: Final = report

@@ -26,8 +26,7 @@ _REMOVED_AT_ONCE: Final = 1000
 def remove_unfinished(backend: Backend) -> None:
     """Remove an unfinished revision in the open transaction. Call it before anything else is written.
 
-    Raises:
-        BackendError: the disk failed, or a record is damaged.
+    Raises BackendError.
     """
     meta = backend.table(META_TABLE)
     begin = meta.get(UNFINISHED_REVISION)

@@ -40,9 +40,7 @@ class RangeOptions(TypedDict, total=False):
     revision: int
     """The revision to read, 0 for the current one."""
     count_only: bool
-    """Return no KeyValues."""
     keys_only: bool
-    """Return KeyValues without values."""
 
 
 def read_range(

@@ -55,7 +55,6 @@ class WriteTxn:
         self._lmdb = backend.txn
         self._records = backend.keys
         self.main: Final = store.revision + 1
-        """The main revision of this transaction's changes."""
         self.changes: list[bytes] = []
         """KeyValues in the form that watch events carry, one per change, in the order of sub revisions.
 
@@ -143,8 +142,7 @@ class WriteTxn:
     def delete_range_count(self, key: bytes, range_end: bytes = b"") -> int:
         """Delete keys and return their number. ``range_end`` is as for ``Store.range``.
 
-        Raises:
-            BackendError: the database failed.
+        Raises BackendError.
         """
         keys = self._keys(key, range_end)
         self.deletes += 1
@@ -186,7 +184,6 @@ class WriteTxn:
         return read_range(self.store, self.revision, key, range_end, **options)
 
     def part_committed(self) -> None:
-        """Write the rest of the changes into the next LMDB transaction (called by Store.commit_part)."""
         self._lmdb = self._backend.txn
         self.size_bytes = 0
 

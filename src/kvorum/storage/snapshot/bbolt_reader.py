@@ -47,7 +47,6 @@ _READ_BYTES: Final = 1 << 20
 class _Page(NamedTuple):
     flags: int
     size: int
-    """Number of elements."""
     content: bytes
     """The page with its header, so offsets are relative to the page."""
     name: str
@@ -57,9 +56,7 @@ class _Page(NamedTuple):
 class BboltReader:
     """A mapped bbolt file, which must not be truncated meanwhile. Close it or use it as a context manager.
 
-    Raises:
-        BboltError: the file is not a valid bbolt file.
-        OSError: the file cannot be opened.
+    Raises BboltError or OSError.
     """
 
     def __init__(self, path: str) -> None:
@@ -263,9 +260,7 @@ def is_bbolt_file(path: str) -> bool:
 def check_digest(path: str) -> bool:
     """Check the SHA-256 that follows the database in a backup. Returns False if the file has none.
 
-    Raises:
-        BboltError: the checksum is wrong.
-        OSError: the file cannot be read.
+    Raises BboltError or OSError.
     """
     with open(path, "rb") as file:
         left = os.fstat(file.fileno()).st_size - _DIGEST_BYTES

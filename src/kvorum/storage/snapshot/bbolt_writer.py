@@ -38,9 +38,7 @@ _STEP_RECORDS: Final = 512
 """Either takes about 0.3 ms to read and to lay out. A request may wait for a step in each of its turns."""
 _BATCH_RECORDS: Final = 16
 _LEAF_HEADS: Final[dict[int, Struct]] = {}
-"""Packers for the heads of ``n`` elements at once."""
 type Batch = tuple[list[bytes], list[bytes]]
-"""Keys, and their values."""
 
 
 def in_batches(records: Iterable[tuple[bytes, bytes]]) -> Iterator[Batch]:
@@ -105,7 +103,6 @@ class BboltWriter:
         self._unwritten.clear()
 
     def finish(self) -> int:
-        """Write the root, the (empty) freelist and the metas; return the size of the file in bytes."""
         parts: list[bytes] = []
         for name in sorted(self._buckets):
             parts += (name, self._buckets[name])

@@ -1,4 +1,4 @@
-"""Copies the committed state of a member's database to a new file without free pages, in a separate process."""
+"""Copies a member's committed state to a new file without free pages, in a separate process."""
 
 import sys
 from collections.abc import Sequence

@@ -42,7 +42,6 @@ from kvorum.storage.v2.dump import TreeError, complete_up_to, copy_v2, lacks_aft
 
 _COUNTED_BYTES: Final = 1024 * 1024
 IMPORT_ERRORS: Final = (BboltError, SchemaError, TreeError, BackendError, OSError)
-"""The errors that ``import_database`` raises for an unusable file."""
 
 
 class ImportResult(NamedTuple):
@@ -50,7 +49,6 @@ class ImportResult(NamedTuple):
     unknown_buckets: tuple[bytes, ...]
     """Buckets that Kvorum does not know and that were skipped."""
     sync_seconds: float
-    """How long the final sync took."""
 
 
 def import_database(
@@ -93,7 +91,6 @@ def write_database(
     position: SnapshotPosition | None,
     v2: bytes | CommittedReader,
 ) -> ImportResult:
-    """Create a database from the names and records of tables. The rest is as in ``import_database``."""
     writer = BulkWriter(target, expected_bytes)
     try:
         count = sum(writer.append(name, records) for name, records in tables)
@@ -107,7 +104,11 @@ def write_database(
             copy_v2(v2, writer, _complete_up_to(v2))
         if position is None or not isinstance(v2, bytes):
             writer.delete(CLUSTER_TABLE, V2_MEMBERS_KEY)  # etcd does not keep it up to date
-        _import_members(writer, position)
+        configured = () if position is None else (*position.conf_state.voters, *position.conf_state.learners)
+        try:
+            adopt_members(writer, configured)
+        except (ValueError, TypeError) as error:
+            raise TreeError(f"the members in the v2 tree are not etcd's: {error}") from error
         started = time.perf_counter()
         writer.finish()
     except BaseException:
@@ -131,14 +132,6 @@ def _counting(
 
 def _complete_up_to(own: CommittedReader) -> int:
     return complete_up_to(own, own_position(lambda key: own.get(META, key)).index)
-
-
-def _import_members(writer: BulkWriter, position: SnapshotPosition | None) -> None:
-    configured = () if position is None else (*position.conf_state.voters, *position.conf_state.learners)
-    try:
-        adopt_members(writer, configured)
-    except (ValueError, TypeError) as error:
-        raise TreeError(f"the members in the v2 tree are not etcd's: {error}") from error
 
 
 def main(argv: Sequence[str]) -> int:

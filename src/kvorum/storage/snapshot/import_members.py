@@ -22,7 +22,6 @@ REMOVED: Final = b"members_removed"
 _PARTS: Final = ("raftAttributes", "attributes")
 """The nodes of a member, in the order of their fields in the bucket's records."""
 _PUBLISHED: Final = ("name", "clientURLs")
-"""The fields that a member publishes itself."""
 
 
 def adopt_members(tables: BackendTables, configured: Collection[int] = ()) -> None:

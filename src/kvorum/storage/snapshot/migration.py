@@ -27,7 +27,6 @@ from kvorum.telemetry.logging import Logger
 
 _PROGRESS_SECONDS: Final = 5.0
 _RECORDS_PER_CHECK: Final = 256
-"""The clock is read once for so many records."""
 
 
 def migrate(path: str, log: Logger, clock: Callable[[], float]) -> None:

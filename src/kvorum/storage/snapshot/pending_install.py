@@ -51,8 +51,7 @@ def received_path(directory: str, index: int) -> str:
 def awaits_install(database: str, snapshot_index: int) -> bool:
     """Return whether a database is older than the snapshot after which the log begins.
 
-    Raises:
-        BackendError: the database cannot be read.
+    Raises BackendError.
     """
     return _index_of(database) < snapshot_index
 
@@ -108,8 +107,7 @@ def _index_of(path: str) -> int:
 def remove_orphans(directory: str) -> list[str]:
     """Remove received files that will not be used; return their names. Do not call it during a transfer.
 
-    Raises:
-        OSError: the disk failed.
+    Raises OSError.
     """
     gone = [name for name in sorted(os.listdir(directory)) if _ORPHAN.fullmatch(name)]
     for name in gone:

@@ -49,8 +49,7 @@ def write_records(
 ) -> None:
     """Write the stream of a database of this size. ``position`` and ``v2`` are those of Raft's message.
 
-    Raises:
-        OSError: the file cannot be written.
+    Raises OSError.
     """
     crc = _first_crc(position, v2)
 
@@ -83,7 +82,6 @@ class RecordReader:
         self._file: Final = file
         self._crc = _first_crc(position, v2)
         self.size_bytes: Final[int] = _SIZE.unpack(self._read(_SIZE.size))[0]
-        """The size of the sender's database."""
 
     def tables(self) -> Iterator[tuple[bytes, Iterator[tuple[bytes, bytes]]]]:
         """Yield the name and the records of each table. Read all its records before the next table."""

@@ -17,7 +17,6 @@ from kvorum.storage.layout import database_file
 from kvorum.storage.own_directory import check_not_replaced
 
 _reserved: Final[list[int]] = []
-"""The sizes of the copies that this process is writing."""
 
 
 @contextmanager

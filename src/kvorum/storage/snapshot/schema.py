@@ -70,7 +70,6 @@ class SnapshotPosition:
 
 
 type Get = Callable[[bytes], bytes | None]
-"""Returns a record of ``meta``."""
 
 
 def own_position(get: Get) -> SnapshotPosition:
@@ -106,7 +105,6 @@ def to_etcd(bucket: bytes, records: Iterable[tuple[bytes, bytes]]) -> Iterator[t
 
 
 def keys_to_etcd(batch: tuple[list[bytes], list[bytes]]) -> tuple[list[bytes], list[bytes]]:
-    """Convert a batch of revisions and their stored values to the keys and values of etcd's bucket."""
     return [etcd_key(packed) for packed in batch[0]], [stored[:-CHECKSUM_BYTES] for stored in batch[1]]
 
 
@@ -130,8 +128,7 @@ def without_v3(bucket: bytes, records: Iterator[tuple[bytes, bytes]]) -> Iterato
 def from_etcd(bucket: bytes, records: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     """Convert records of an etcd bucket to those of Kvorum's table; KeyValues are checked completely.
 
-    Raises:
-        SchemaError: during the iteration, if a record is invalid for its bucket.
+    Raises SchemaError.
     """
     if bucket == KEY:
         return map(_key_value, records)

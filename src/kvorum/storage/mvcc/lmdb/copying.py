@@ -26,8 +26,7 @@ def copy_tables(
 ) -> None:
     """Create a durable database with the records as they are stored. Their checksums are not verified.
 
-    Raises:
-        lmdb.Error, OSError: the source is damaged, the file exists, or the disk failed or is full.
+    Raises lmdb.Error or OSError.
     """
     with (
         open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file,

@@ -46,7 +46,6 @@ from kvorum.storage.own_directory import check_not_replaced
 BULK_COMMIT_RECORDS: Final = 100_000
 """Records between two commits of a new database. LMDB keeps the pages of a write transaction in memory."""
 _BULK_COMMIT_BYTES: Final = 1024 * 1024
-"""Bytes of values between two such commits."""
 BULK_SYNC_BYTES: Final = 64 * 1024 * 1024
 """After a new database has grown by this, a thread syncs it. So the disk works while more records come, and
 the last sync is short."""
@@ -309,8 +308,7 @@ class BulkWriter:
         path: the file to create; it must not exist.
         expected_bytes: the approximate final size; the file may become four times as large.
 
-    Raises:
-        BackendError: the file cannot be created.
+    Raises BackendError.
     """
 
     def __init__(self, path: str, expected_bytes: int) -> None:

@@ -130,9 +130,7 @@ class _Checker:
 def check_database(path: str, on_record: Callable[[], None] = lambda: None) -> Report:
     """Check a database file that no member has open. ``on_record`` is called for each version of a key.
 
-    Raises:
-        DamagedDatabaseError: a record is damaged, missing or stale.
-        BackendError: the file cannot be opened or read.
+    Raises DamagedDatabaseError or BackendError.
     """
     with CommittedReader(path, INITIAL_MAP_BYTES, None) as view:
         view.check_is_store()
@@ -160,7 +158,6 @@ def check_database(path: str, on_record: Callable[[], None] = lambda: None) -> R
 
 
 def are_consistent(records: Iterable[tuple[bytes, bytes]], finished: int, scheduled: int) -> bool:
-    """Return whether the records of the key table agree with each other, and with the compactions."""
     checker = _Checker(scheduled or -1, finished or -1)
     for packed, kv in records:
         checker.record(packed, kv)

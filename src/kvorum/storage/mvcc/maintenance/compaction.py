@@ -125,8 +125,7 @@ class Compactions:
     def load(self) -> None:
         """Continue from the markers in the database. Holds and pins stay, because their owners end them.
 
-        Raises:
-            BackendError: a marker is damaged.
+        Raises BackendError.
         """
         self._pending.clear()
         self.hashes.clear()

@@ -42,8 +42,7 @@ class DatabaseCopy:
     def __init__(self, path: str, like: Backend, last_revision: bytes) -> None:
         """Open the copy, and remove the records after ``last_revision``, which may be incomplete.
 
-        Raises:
-            BackendError: the file cannot be opened.
+        Raises BackendError.
         """
         self.backend: Final = like.open_aside(path)
         table = self.backend.table(KEY_TABLE)
@@ -82,7 +81,6 @@ class Defragmentation:
         self.last_revision: bytes = last_revision
         """The last revision in the key table that ``take`` has returned, or that is in the file anyway."""
         self._records = store.backend.count_records()
-        """The number of records up to ``last_revision``."""
 
     @property
     def waiting(self) -> int:

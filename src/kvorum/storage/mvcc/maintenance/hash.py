@@ -56,7 +56,6 @@ class HashKvResult(NamedTuple):
     is_comparable: bool = True
     """Whether all members with the same data have this hash; see the module's docstring."""
     hash_revision: int = 0
-    """The revision up to which the keys were hashed."""
 
 
 def _hash_records(keys: list[bytes], stored: list[bytes], crc: int) -> int:

@@ -13,7 +13,6 @@ from kvorum.storage.mvcc.store import Store
 _STEP_RECORDS: Final = 500
 """Records in a step, which take about a millisecond."""
 _STEP_BYTES: Final = 1024 * 1024
-"""A step ends after this many bytes of records."""
 
 
 @final
