@@ -1,6 +1,7 @@
 """Single cases of the store's behaviour."""
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -104,7 +105,7 @@ def test_the_hash_of_the_database_leaves_out_the_v2_tree(store: Store) -> None:
 
     def hashed() -> int:
         store.commit()
-        with HashJob(store.backend) as job:
+        with closing(HashJob(store.backend)) as job:
             while not job.step():
                 pass
             return job.result
