@@ -12,7 +12,6 @@ from kvorum.errors import INTERNAL, known_error
 from kvorum.telemetry.logging import Logger
 
 ERR_CALLBACK_FAILED: Final = known_error(INTERNAL, "internal error")
-"""The response to a request whose callback failed."""
 
 
 def call_back[*Arguments](
@@ -28,7 +27,6 @@ def call_back[*Arguments](
 
 
 def log_callback_failure(log: Logger, error: Exception) -> None:
-    """Log the exception of a request's callback, with its traceback."""
     log.error("a request failed in a callback; the member continues", error=error)
 
 

@@ -160,7 +160,6 @@ ETCD_NAMES: Final = {
     "compactAfterAcquiredBatchTxLock": "backend_before_compact_slice",
     **{name: name for name in NAMES if not name.islower()},
 }
-"""etcd's names (3.4 to 3.7) and the failpoints that they set."""
 
 
 enabled: bool = False
@@ -181,7 +180,6 @@ _TERM: Final = re.compile(
     r"(?:\((?P<value>|-?[0-9]+|true|false|\"(?:[^\"\\]|\\.)*\")\))?"
 )
 _TERM_OPTION: Final = re.compile(r"([0-9.]+)([%*])")
-_SWITCH_OFF: Final = "off"
 _EXIT: Final = "exit"
 """The action of gofail's ``panic``: the process exits at once, like a Go program that panics."""
 _GO_PANIC_CODE: Final = 2
@@ -192,8 +190,6 @@ _LONGEST_SLEEP_SECONDS: Final = 365 * 24 * 3600.0
 @final
 class _Term:
     """One action of a failpoint and its conditions, in the order in which they are checked."""
-
-    __slots__ = ("action", "conditions", "reached", "value")
 
     def __init__(self, action: str, value: object, conditions: Sequence[tuple[str, float]]) -> None:
         self.action: Final = action
@@ -222,17 +218,13 @@ class _Term:
 class _Rule:
     """The terms of one failpoint. The first term whose conditions hold is performed."""
 
-    __slots__ = ("fired", "terms", "text", "woken")
-
     def __init__(self, text: str, terms: Sequence[_Term]) -> None:
         self.text: Final = text
         self.terms: Final = terms
         self.fired = 0
         self.woken: Final = threading.Event()
-        """Ends the sleeps of this rule when it is set."""
 
     def take(self) -> _Term | None:
-        """Return the term to perform now, or None."""
         for term in self.terms:
             if term.fires():
                 self.fired += 1
@@ -255,8 +247,7 @@ sent."""
 def configure(spec: str, seed: int = 0) -> None:
     """Enable the failpoints in ``spec`` and disable all others. An empty spec disables all.
 
-    Raises:
-        ValueError: There is no such failpoint or action.
+    Raises ValueError.
     """
     rules: dict[str, dict[str, _Rule]] = {}
     for text in filter(None, (part.strip() for part in spec.split(";"))):
@@ -282,9 +273,7 @@ def configure(spec: str, seed: int = 0) -> None:
 def set_terms(name: str, text: str) -> None:
     """Set a failpoint, by etcd's name, to gofail terms: ``panic``, ``3*off->50.0%sleep("1s")``.
 
-    Raises:
-        KeyError: etcd has no such failpoint, or Kvorum has no matching place.
-        ValueError: The terms are invalid.
+    Raises KeyError or ValueError.
     """
     place = ETCD_NAMES[name]
     terms = [_read_term(part) for part in text.split("->")]
@@ -302,11 +291,7 @@ def are_terms(text: str) -> bool:
 
 
 def clear_terms(name: str) -> bool:
-    """Disable a failpoint, by etcd's name. Return False if it was off.
-
-    Raises:
-        KeyError: There is no such failpoint.
-    """
+    """Disable a failpoint, by etcd's name. Return False if it was off. Raises KeyError."""
     place = ETCD_NAMES[name]
     with _lock:
         rules = _rules.get(place, {})
@@ -324,11 +309,7 @@ def woken(name: str) -> threading.Event:
 
 
 def status(name: str) -> tuple[str, int] | None:
-    """Return a failpoint's terms and how often it fired, or None if it is off.
-
-    Raises:
-        KeyError: There is no such failpoint.
-    """
+    """Return a failpoint's terms and how often it fired, or None if it is off. Raises KeyError."""
     rule = _rules.get(ETCD_NAMES[name], {}).get(name)
     return None if rule is None else (rule.text, rule.fired)
 
@@ -407,7 +388,6 @@ def hit_partial(name: str, size: int) -> int:
 
 
 def act(name: str) -> None:
-    """Perform the action of ``name`` after :func:`hit_partial` returned a length."""
     rule = _rules.get(name, {}).get(name)
     if rule is not None:
         _perform(name, rule.terms[0])
@@ -415,7 +395,7 @@ def act(name: str) -> None:
 
 def _perform(name: str, term: _Term, sleep: Callable[[float], object] = time.sleep) -> None:
     action, value = term.action, term.value
-    if action in (_SWITCH_OFF, "return"):
+    if action in ("off", "return"):
         return
     os.write(2, f"failpoint {name}: {action}\n".encode())
     if action == "kill":

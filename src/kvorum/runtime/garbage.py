@@ -42,7 +42,6 @@ _scans_all = True
 _left = 0
 """The number of memory blocks in use after the last such collection."""
 _freezers: Final[WeakSet[Freezer]] = WeakSet()
-"""The freezers of all large work that has not ended."""
 
 
 @final
@@ -86,7 +85,6 @@ def freeze(generation: int | None = 1) -> None:
 
 
 def collect_young() -> None:
-    """Scan the objects that were created since the last collection."""
     gc.collect(0)
 
 
@@ -98,7 +96,6 @@ def collect_all() -> None:
 
 @contextmanager
 def paused() -> Iterator[None]:
-    """Start no collection during a block."""
     was_enabled = gc.isenabled()
     gc.disable()
     try:
@@ -109,7 +106,6 @@ def paused() -> Iterator[None]:
 
 
 def keep_collections_short() -> None:
-    """Limit the duration of all later collections of this process."""
     own_process()
     gc.set_threshold(*COLLECTION_THRESHOLDS)
     if _watch not in gc.callbacks:

@@ -24,14 +24,12 @@ class PieceReader:
 
     @property
     def is_in_memory(self) -> bool:
-        """Whether no piece is deferred."""
         return all(isinstance(piece, bytes) for piece in self._pieces)
 
     def read(self, wanted_bytes: int = 0) -> bytes:
         """Return the next bytes, which takes about a millisecond at most. Returns b"" at the end.
 
-        Raises:
-            EtcdError: as ``DeferredPiece.read``.
+        Raises as ``DeferredPiece.read``.
         """
         if not self._pieces:
             return b""
@@ -47,6 +45,5 @@ class PieceReader:
         return part
 
     def close(self) -> None:
-        """Drop the rest, and so free its space."""
         self._pieces.clear()
         self.memory_bytes = 0

@@ -25,8 +25,7 @@ class Timers(Protocol):
     def time(self) -> float:
         """Return the monotonic time in seconds."""
 
-    def call_later(self, delay: float, callback: Callable[[], None]) -> object:
-        """Call ``callback`` after ``delay`` seconds."""
+    def call_later(self, delay: float, callback: Callable[[], None]) -> object: ...
 
 
 def until_next_period(timers: Timers, seconds: float) -> float:
@@ -58,7 +57,6 @@ def next_period(seconds: float, timers: Timers | None = None) -> asyncio.Future[
 
 
 async def pause(timers: Timers, seconds: float) -> None:
-    """Wait for some seconds of the loop's clock."""
     over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     timers.call_later(seconds, partial(_wake, over))
     await over

@@ -69,7 +69,6 @@ class Auth:
         self.when_narrowed: Final[list[Callable[[], None]]] = []
         """The checks of open calls. They run as soon as a client may have lost a permission."""
         self.has_old_peers: Callable[[], bool] = lambda: False
-        """As for ``SimpleTokens``."""
         self.tokens: Final[TokenProvider] = options.tokens or SimpleTokens(
             timers.time, options.token_ttl_seconds, has_old_peers=lambda: self.has_old_peers()
         )
@@ -97,7 +96,6 @@ class Auth:
         self._confirmed_read = 0
         self._waiting: Final[list[_WaitingCall]] = []
         self._waiting_bytes = 0
-        """The memory of these calls."""
 
     def reload(self) -> None:
         """Reload the users after a snapshot has replaced the store.
@@ -119,7 +117,6 @@ class Auth:
         return Identity(ROOT, self.store.revision).encode() if self.store.enabled else b""
 
     def new_token_prefix(self) -> str:
-        """Return the random letters of a simple token."""
         return "".join(PREFIX_LETTERS[self._random(len(PREFIX_LETTERS))] for _ in range(PREFIX_LENGTH))
 
     def rescue_token(self, name: str) -> str:

@@ -38,7 +38,6 @@ type Done = Callable[[Result], None]
 type ProposeWrite = Callable[[int, bytes, Done, object, bytes], None]
 """A step on the way of a client's write to ``Proposer.propose``, with the same arguments."""
 type ProposeAsLeader = Callable[[Sequence[tuple[int, bytes, Done]]], None]
-"""The type of ``Proposer.propose_as_leader``."""
 
 _BATCH_BYTES: Final = 4 * limits.RAFT_MAX_SIZE_PER_MESSAGE
 """Proposals passed to Raft at once. Larger messages would delay the heartbeats behind them."""
@@ -162,8 +161,7 @@ class Proposals:
             parsed: the parsed form of ``body``, kept so that applying need not parse it again.
             identity: the client's encoded ``Identity``.
 
-        Raises:
-            EtcdError: ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS.
+        Raises ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS.
         """
         pool = self._pool
         if applied_gap > limits.MAX_GAP_BETWEEN_APPLY_AND_COMMIT or (pool.used > pool.limit and pool.is_full):
@@ -265,12 +263,10 @@ class Proposals:
         return 0 if waiting is None else waiting.sequence
 
     def _subtract(self, waiting: _Waiting) -> None:
-        """Subtract the entry of a call that waits no longer."""
         if waiting.sequence >= self._counted_from:
             self._pool.used -= len(waiting.data)
 
     def _waiting_for(self, data: bytes) -> _Waiting | None:
-        """Return the waiting call that proposed the entry ``data``, or None."""
         waiting = self._pending.get(requests.decode(data)[0])
         return waiting if waiting is not None and waiting.data == data else None
 
@@ -293,7 +289,6 @@ class Proposals:
         return number, body, parsed, identity
 
     def parsed(self, request_id: bytes, data: bytes) -> object:
-        """Return the parsed request of the call that proposed the entry ``data``, or None."""
         waiting = self._pending.get(request_id)
         return waiting.parsed if waiting is not None and waiting.data == data else None
 
@@ -370,7 +365,6 @@ class Proposals:
             self._fail(request_id, errors.ERR_TIMEOUT())
 
     def fail_all(self, error: errors.EtcdError) -> None:
-        """Answer ``error`` to every waiting call, because the member stops."""
         for request_id in list(self._pending):
             self._fail(request_id, error)
         self._queue.clear()

@@ -64,8 +64,7 @@ class BatchWriter(Protocol):
     """Makes batches durable, one at a time (``storage/wal/writer.py``)."""
 
     @property
-    def busy(self) -> bool:
-        """Whether a batch is being written."""
+    def busy(self) -> bool: ...
 
     def submit(self, batch: Batch, done: Written) -> None:
         """Start writing ``batch``; ``done`` is called on the loop, in a later turn."""
@@ -77,8 +76,7 @@ class BatchWriter(Protocol):
 class MessageSender(Protocol):
     """Sends messages to the other members. Never blocks. May lose messages, because Raft repeats them."""
 
-    def send(self, messages: Sequence[Message]) -> None:
-        """Send each message to the member it is addressed to."""
+    def send(self, messages: Sequence[Message]) -> None: ...
 
 
 class StateMachine(Protocol):
@@ -124,8 +122,6 @@ class DurableLog(Protocol):
 
 @final
 class _ObservedTransport:
-    """Shows messages to an observer before it sends them."""
-
     def __init__(self, transport: MessageSender, observer: Observer) -> None:
         self._transport: Final = transport
         self._observer: Final = observer
@@ -157,7 +153,6 @@ class LogOnDisk:
             assert entries[-1].index - entries[0].index == len(entries) - 1, "a write has no gaps or repeats"
 
     def add(self, write: Write) -> None:
-        """Record a write that has become durable."""
         if write.entries:
             self._index = write.entries[-1].index
         elif write.snapshot is not EMPTY_SNAPSHOT:
@@ -405,7 +400,6 @@ class ReadyLoop:
     # --- the log ------------------------------------------------------------------------------------------
 
     def _write_log(self) -> None:
-        """Begin the next write, unless one is in progress."""
         if self._is_writing or self._stopped:
             return
         if self._markers and self._defer_commit() >= self._markers[0][0].index:  # rule C

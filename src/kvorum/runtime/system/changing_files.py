@@ -45,11 +45,9 @@ class FileSource[T]:
         self.failure = ""
         """Why the present files cannot be loaded, or "" if they can."""
         self.latest: T = load()
-        """The newest valid value."""
 
     @property
     def is_due(self) -> bool:
-        """Whether the files have to be checked before `latest` is used."""
         now = asyncio.get_running_loop().time()
         return bool(self._files) and now - self._looked_at >= TLS_FILES_CHECK_SECONDS
 

@@ -20,11 +20,7 @@ _READING_PIPE: Final = threading.Lock()
 
 
 def check_regular(path: str) -> None:
-    """Check that a path leads to a regular file.
-
-    Raises:
-        OSError: it does not, or there is no such file.
-    """
+    """Check that a path leads to a regular file. Raises OSError."""
     mode = os.stat(path).st_mode
     if stat.S_ISDIR(mode):
         raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), path)
@@ -40,8 +36,7 @@ def check_readable(path: str) -> None:
 def read_file(path: str) -> bytes:
     """Return the content of a file that a flag names, such as a certificate. A pipe is read only once.
 
-    Raises:
-        OSError: the file cannot be read, or is too large.
+    Raises OSError.
     """
     if os.path.isfile(path):
         return _read(path)

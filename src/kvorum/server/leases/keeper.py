@@ -39,6 +39,7 @@ from kvorum.runtime.timers import Timers
 from kvorum.server.leases.requests import LeaseRequests
 from kvorum.server.position import MemberPosition
 from kvorum.server.proposals import Done, ProposeAsLeader
+from kvorum.server.proposer import ignore_result
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import Result
 from kvorum.state.lease.lessor import Lessor
@@ -91,13 +92,11 @@ class LeaseClock:
         return max(min(now, pause_began), now - self._budget_seconds) - self._behind_seconds
 
     def pause(self) -> None:
-        """Note that a long entry begins."""
         now = self._entry_began = self._timers.time()
         refilled = self._budget_seconds + (now - self._refilled_at) * LEASE_PAUSE_SHARE
         self._budget_seconds, self._refilled_at = min(refilled, LEASE_PAUSE_BUDGET_SECONDS), now
 
     def resume(self) -> None:
-        """Note that the long entry has ended."""
         began = self._entry_began
         if began is not None:
             late = self._timers.time() - began - LEASE_PAUSE_AFTER_SECONDS
@@ -179,13 +178,11 @@ class Leases:
         self.queries.interrupt()
 
     def choose_id(self) -> int:
-        """Return an ID for a lease whose client did not choose one."""
         return choose_id(self._next_id, self.lessor.__contains__)
 
     # --- expiry and checkpoints ---------------------------------------------------------------------------
 
     def begin_term(self) -> None:
-        """Start the expiry, because this member has become the leader."""
         self.lessor.promote(self._election_seconds, self.clock.time())
 
     def propose_due(self, now: float) -> None:
@@ -205,12 +202,11 @@ class Leases:
         batch = self._revocations(expired) if expired or self._postponed else []
         due = self.lessor.due_checkpoints(now, self._may_get_new_deadline)
         if due:
-            batch.append((request_numbers.LEASE_CHECKPOINT, _checkpoints(due), _ignore))
+            batch.append((request_numbers.LEASE_CHECKPOINT, _checkpoints(due), ignore_result))
         if batch:
             self._propose_as_leader(batch)
 
     def _revocations(self, expired: list[int]) -> list[tuple[int, bytes, Done]]:
-        """Return the proposals for those expired leases that need one now."""
         self._postponed = {
             one: index for one, index in self._postponed.items() if self.lessor.has_expired(one)
         }
@@ -368,15 +364,13 @@ class Leases:
         return LeaseTimeToLiveResponse(ID=lease_id, TTL=max(left.remaining, 0), grantedTTL=left.granted)
 
     def has_long_response(self, lease_id: int) -> bool:
-        """Return whether the keys of a lease should be described in steps."""
         attached = self.lessor.attached(lease_id)
         return len(attached) > STEP_KEYS or sum(map(len, attached)) > STEP_BYTES
 
     def keys_in_steps(self, lease_id: int, keep: Keep = keep_in_memory) -> Steps[list[Piece]]:
         """Return the keys of a lease as a part of ``describe``'s response, serialized, in pieces.
 
-        Raises:
-            StoreReplacedError: a snapshot has replaced the leases; begin again.
+        Raises StoreReplacedError.
         """
         generation = self.lessor.generation
         writer = PieceWriter(keep)
@@ -401,7 +395,3 @@ def _checkpoints(due: Sequence[tuple[int, int]]) -> bytes:
     """Encode the request that records the remaining seconds of leases; ``due`` holds (ID, seconds) pairs."""
     checkpoints = [LeaseCheckpoint(ID=lease_id, remaining_TTL=left) for lease_id, left in due]
     return LeaseCheckpointRequest(checkpoints=checkpoints).SerializeToString()
-
-
-def _ignore(_result: Result) -> None:
-    """Do nothing: the callback of a proposal whose result is not needed."""

@@ -22,8 +22,6 @@ PATH: Final = "/members/care"
 @final
 @dataclass(frozen=True)
 class Note:
-    """One member's answer."""
-
     member_id: int
     priority: int = 0
     """The member's ``--leader-priority``, or 0 while it should not lead."""
@@ -31,9 +29,6 @@ class Note:
     stays_learner: bool = False
     former_leaders: tuple[tuple[int, int], ...] = ()
     """The last leaders that the member saw replaced: the ID, and how many milliseconds ago."""
-
-    def encode(self) -> bytes:
-        return json_text(asdict(self)).encode()
 
 
 def serve_note(http: HttpServer, node: Node, priority: Callable[[], int], *, stays_learner: bool) -> None:
@@ -44,7 +39,7 @@ def serve_note(http: HttpServer, node: Node, priority: Callable[[], int], *, sta
         former = tuple((leader, round((now - at) * 1000)) for leader, at in position.former_leaders)
         is_defragmenting = node.background_jobs.defragmenter.is_running
         note = Note(position.member_id, priority(), is_defragmenting, stays_learner, former)
-        return HttpResponse(200, note.encode(), (APPLICATION_JSON,))
+        return HttpResponse(200, json_text(asdict(note)).encode(), (APPLICATION_JSON,))
 
     http.route("GET", PATH, answer)
 
@@ -73,7 +68,6 @@ class PeerNotes:
         self._timeout_seconds: Final = timeout_seconds
 
     async def of_all(self, members: Sequence[MemberInfo]) -> list[Note]:
-        """Return the notes of those members that answer."""
         return [note for note in await asyncio.gather(*map(self.of, members)) if note is not None]
 
     async def of(self, member: MemberInfo) -> Note | None:

@@ -54,6 +54,9 @@ LONG_WAIT_SECONDS: Final = 600.0
 _PROBLEM: Final = "job-waiting"
 _GIVES_WAY: Final = "a job gives way to a compaction, because the quota is near"
 
+type RunOrStop = Callable[[Callable[[], None]], None]
+"""Runs a part of the member's work, and stops the member if that fails."""
+
 
 class GaveWayError(Exception):
     """The job must drop its work, because writes need a compaction."""
@@ -71,7 +74,6 @@ class Hold:
         """Called when the job must give way. A job sets it if its next ``check`` may be far off."""
 
     def check(self) -> None:
-        """Raise GaveWayError if the job must give way."""
         if self.must_give_way:
             raise GaveWayError
 
@@ -157,7 +159,6 @@ class Precedence:
 
     @property
     def must_hurry(self) -> bool:
-        """Whether a compaction waits for a job."""
         return any(hold in self._waits for hold in self._holds)
 
     @property

@@ -27,7 +27,6 @@ READ_INDEX_RETRY_SECONDS: Final = 0.5
 """ReadIndex is requested again after this time without an answer (etcd ``readIndexRetryTime``)."""
 
 _CALL_BYTES: Final = 2048
-"""Memory of a waiting call, beside its request."""
 
 READS_PER_ROUND: Final = 1024
 """Reads that one round of the Ready loop answers, 10 µs each. Without a leader, 100,000 of them may wait."""
@@ -39,10 +38,6 @@ _READS_AT_ONCE: Final = 8
 """Reads between two checks of the time."""
 
 type Read = Callable[[errors.EtcdError | None], None]
-
-
-def _run(work: Callable[[], None]) -> None:
-    work()
 
 
 @final
@@ -81,7 +76,6 @@ class _Batch:
         self.reads = reads
         self.priority_reads = priority
         self.size: Final = size
-        """The memory of ``reads``."""
         self.contexts: Final[list[bytes]] = []
         """One for each request. The batch's deadline limits their number."""
         self.began: Final = now
@@ -133,7 +127,7 @@ class LinearizableReads:
         has_time: Callable[[], bool],
         timeout_seconds: float,
         pool: Pool,
-        run_batch: Callable[[Callable[[], None]], None] = _run,
+        run_batch: Callable[[Callable[[], None]], None] = lambda work: work(),
         timeline: Timeline | None = None,
     ) -> None:
         """``run_batch`` runs the reads of a round, and may measure them."""
@@ -316,7 +310,6 @@ class LinearizableReads:
             self._fail_batch(asked, errors.ERR_TIMEOUT())
 
     def fail_all(self, error: errors.EtcdError) -> None:
-        """Answer ``error`` to every waiting read, because the member stops."""
         batches = [*self._confirmed, *([self._asked] if self._asked is not None else [])]
         self._confirmed.clear()
         self._asked = None

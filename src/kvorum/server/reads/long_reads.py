@@ -41,8 +41,7 @@ class LongRead(Protocol):
     """A read that runs in steps of about a millisecond."""
 
     @property
-    def client(self) -> object:
-        """The client that made the read."""
+    def client(self) -> object: ...
 
     @property
     def request_bytes(self) -> int:
@@ -54,14 +53,11 @@ class LongRead(Protocol):
     def restart(self) -> None:
         """Discard the data read so far; the next step starts from the beginning."""
 
-    def refuse(self, error: EtcdError) -> None:
-        """Answer the read with an error."""
+    def refuse(self, error: EtcdError) -> None: ...
 
 
 @final
 class _Awaited[T]:
-    """A long read whose result a coroutine awaits."""
-
     request_bytes: Final = 0  # the coroutine may count it
 
     def __init__(self, client: object, begin: Callable[[], Steps[T]], reads: LongReads) -> None:
@@ -72,7 +68,6 @@ class _Awaited[T]:
         self._steps: Steps[T] | None = None
 
     def step(self) -> bool:
-        """Run one step. Returns True when the result is set, or the read is cancelled or waits for room."""
         if not self.value.done():
             try:
                 if self._steps is None:
@@ -95,7 +90,6 @@ class _Awaited[T]:
         return self.value.done()
 
     def restart(self) -> None:
-        """Discard the data read so far; the next step starts from the beginning."""
         steps, self._steps = self._steps, None
         if steps is not None:
             steps.close()
@@ -111,7 +105,6 @@ class _Slots:
     """Slots of one kind, which take turns, and the reads that wait for them.
 
     Args:
-        count: the number of slots.
         max_steps: a read leaves its slot after this many steps.
         leave: called with such a read.
         pool: has the bytes that each read keeps.
@@ -130,7 +123,6 @@ class _Slots:
         return bool(self._running)
 
     def add(self, read: LongRead) -> None:
-        """Give a read a slot, or let it wait for one."""
         client = read.client
         if client not in self._running and len(self._running) < (1 if self._pool.is_full else self._count):
             self._running[client] = read, 0
@@ -154,14 +146,12 @@ class _Slots:
             self._leave(read)
 
     def _fill(self) -> None:
-        """Give a free slot to the client that has waited longest and has no slot."""
         for client in self.waiting.queues:
             if client not in self._running:
                 self._running[client] = self.waiting.pop_of(client), 0
                 return
 
     def clear(self) -> list[LongRead]:
-        """Remove and return all reads."""
         reads = [read for read, _ in self._running.values()]
         self._running.clear()
         return reads + self.waiting.clear()
@@ -178,7 +168,6 @@ class LongReads:
         self._partial: Final = memory.partial_responses
         self._taken_bytes: Final = taken_bytes
         self._new: Final[RoundRobin[LongRead]] = RoundRobin()
-        """The reads that wait for their first step."""
         self._long: Final = _Slots(limits.MAX_LONG_READS, sys.maxsize, _never, self._partial)
         self._short: Final = _Slots(
             4 * limits.MAX_LONG_READS, SHORT_READ_STEPS, self._long.add, self._partial
@@ -281,7 +270,6 @@ class LongReads:
             self._lanes.long.later(self, self._run_slot)
 
     def _run_slot(self) -> bool:
-        """Run the next step of a read with a slot. Returns whether more are left."""
         first, second = self._next
         if first or second:
             self._next = second, first

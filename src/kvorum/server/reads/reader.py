@@ -23,8 +23,6 @@ from kvorum.storage.mvcc.view import ReadView
 @final
 @dataclass(kw_only=True)
 class Reader:
-    """Gives views of the store, and waits until they are up to date."""
-
     store: Store
     linearizable: LinearizableReads
     long_reads: LongReads
@@ -35,7 +33,6 @@ class Reader:
 
     @property
     def revision(self) -> int:
-        """The store's revision, which is the revision of the last applied write."""
         return self.store.revision
 
     def view(self) -> ReadView:
@@ -48,7 +45,6 @@ class Reader:
         return self.store.paused and self.store.head >= 0
 
     def wait_for_lease_keys(self) -> Steps[None]:
-        """Wait until the leases have the keys of the store's revision."""
         while self.is_finishing_write:
             yield
 
@@ -58,9 +54,7 @@ class Reader:
         A health check does not wait for log entries that take long to apply. It fails while writes time out
         because of the disk. ``request_bytes`` is the size of a client's request that the caller keeps
         meanwhile. Without one, the read has priority, so it does not wait behind those of clients.
-
-        Raises:
-            EtcdError: ERR_TIMEOUT, ERR_LEADER_CHANGED, ERR_STOPPED, ERR_REQUEST_TOO_MANY_REQUESTS.
+        Raises ERR_TIMEOUT, ERR_LEADER_CHANGED, ERR_STOPPED, ERR_REQUEST_TOO_MANY_REQUESTS.
         """
         if is_health_check and self.stalls.do_writes_time_out():
             raise ERR_TIMEOUT

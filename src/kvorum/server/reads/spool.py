@@ -72,9 +72,7 @@ _CLOSED_AT_ONCE_BYTES: Final = 8 * 1024 * 1024
 """A larger file is closed in a thread, because the kernel takes long to free its pages."""
 _SHRINK_STEP_BLOCKS: Final = 16
 _REPORTED_SECONDS: Final = 60.0
-"""How long a refused or ended call counts as a problem."""
 _DISK_AVOIDED_SECONDS: Final = 60.0
-"""How long memory is preferred after a write to the file has failed."""
 _MEMORY_SHARE: Final = 0.75
 """How far blocks in memory may fill the pool of responses. The rest is for watch events and small calls."""
 _DISK_IS_LOW: Final = "the member's disk is nearly full"
@@ -235,7 +233,6 @@ class Spool:
         self.reserved_bytes += size
 
     def unreserve(self, size: int) -> None:
-        """Undo ``reserve``."""
         self.reserved_bytes -= size
 
     def _no_room(self, cause: str, size: int, file_bytes: int) -> EtcdError:
@@ -443,7 +440,6 @@ class Spool:
         return piece
 
     def _allocate(self, count: int) -> list[int]:
-        """Return the offsets of ``count`` blocks, in ascending order."""
         with self._lock:
             self.used_bytes += count * _BLOCK_BYTES
             offsets = sorted([self._free.pop() for _ in range(min(count, len(self._free)))])

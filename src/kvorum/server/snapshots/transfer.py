@@ -62,14 +62,11 @@ SNAPSHOT_RELEASE_DELAY_SECONDS: Final = 30.0
 """How long the log is kept after a snapshot was sent to a member, so that the member can catch up from there
 (etcd ``etcdserver/server.go``: ``releaseDelayAfterSnapshot``)."""
 SNAPSHOT_READ_AHEAD_BYTES: Final = 4 * 1024 * 1024
-"""How far the kernel is asked to read ahead in a snapshot file."""
 SNAPSHOT_WRITE_BYTES: Final = 1024 * 1024
-"""Bytes of a received snapshot gathered before they are written."""
 MAX_PREPARED_SNAPSHOTS: Final = 2
 """Received databases that wait for Raft to accept them, each with its keys in memory. The leader sends one; a
 former leader may have sent another."""
 PREPARED_SNAPSHOT_CHECK_SECONDS: Final = 10.0
-"""How often prepared databases are checked for being older than the log."""
 
 
 _POLL_SECONDS: Final = 0.01
@@ -268,9 +265,7 @@ class SnapshotSource:
     """Exports snapshots of the store.
 
     Members and clients have separate limits, so that downloads never keep a member from catching up.
-
-    Args:
-        directory: where the files are created; needs space for another copy of the database.
+    ``directory`` gets the files, and needs space for another copy of the database.
     """
 
     def __init__(self, store: Store, directory: str) -> None:
@@ -307,7 +302,6 @@ class SnapshotSource:
 
     @property
     def is_full(self) -> bool:
-        """Whether ``open`` would refuse another snapshot."""
         return self._clients.outgoing >= MAX_OUTGOING_SNAPSHOTS
 
     async def open_for_member(self, *, v2_keys: bool = True, direct: bool = False) -> ExportedSnapshot:
@@ -361,7 +355,6 @@ class SnapshotSource:
         return snapshot
 
     def _export_bytes(self) -> int:
-        """Estimate the size of an export."""
         backend = self._store.backend
         return backend.size_in_use + _MORE_BYTES_PER_RECORD * backend.count_records()
 
@@ -407,7 +400,6 @@ class SnapshotSource:
         return ExportedSnapshot(exported, v2, pieces, partial(_close_in_thread, file))
 
     async def _export_records(self, v2_form: str) -> ExportedSnapshot:
-        """Start the process that streams the records, and read what it writes before them."""
         module = "kvorum.storage.snapshot.export_records"
         applied = self._store.revision, self._store.applied.index
         async with AsyncExitStack() as running:
@@ -534,11 +526,9 @@ class SnapshotSink:
         return True
 
     def has(self, index: int) -> bool:
-        """Return whether a database is ready to be installed for the snapshot at ``index``."""
         return index in self._prepared
 
     def discard(self, index: int) -> None:
-        """Delete the database received for the snapshot at ``index``, because it will not be installed."""
         prepared = self._prepared.pop(index, None)
         if prepared is not None:
             asyncio.get_running_loop().run_in_executor(self._thread, self._remove, prepared)
@@ -578,7 +568,6 @@ class SnapshotSink:
         self._schedule_cleanup()
 
     def _drop_stale(self) -> None:
-        """Discard the databases that are not newer than the store."""
         for index in [index for index in self._prepared if index <= self._store.applied.index]:
             self.discard(index)
 
@@ -610,7 +599,7 @@ class SnapshotSink:
         # A process that keeps the v2 tree may have to begin again, so it needs the data in a file.
         is_streamed = direct and not keep_v2
         try:
-            await self._in_thread(_write_snap_file, message, snapshot)
+            await self._in_thread(lambda: Path(message).write_bytes(encode_snap_file(snapshot)))
             if is_streamed:
                 done = await process.run(module, [STANDARD_INPUT, target, message], (), _gathered(pieces))
                 await self._check_import(done, source)
@@ -634,8 +623,7 @@ class SnapshotSink:
     def _open(self, path: str) -> _ReceivedStore:
         """Open a received database and load everything that the member keeps in memory; runs in a thread.
 
-        Raises:
-            BackendError: the database contradicts itself or has an unreadable record.
+        Raises BackendError.
         """
         loaded: list[LoadedState] = []
 
@@ -649,7 +637,6 @@ class SnapshotSink:
         return _ReceivedStore(database, loaded[0])
 
     async def _write(self, path: str, pieces: AsyncIterator[bytes]) -> int:
-        """Write the pieces to a file, and return the total number of bytes."""
         total = 0
         with await self._in_thread(FileIO, path, "w") as file:
             async for piece in _gathered(pieces):
@@ -674,8 +661,6 @@ class SnapshotSink:
 @final
 @dataclass(frozen=True, slots=True)
 class _ReceivedStore:
-    """A database that can be installed, and what was loaded from it."""
-
     database: PreparedStore
     loaded: LoadedState
 
@@ -711,7 +696,6 @@ def _load_tree(store: Store) -> LoadedTree:
 
 
 async def _gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Yield the same bytes in pieces of about SNAPSHOT_WRITE_BYTES."""
     waiting: list[bytes] = []
     size = 0
     async for piece in pieces:
@@ -727,11 +711,6 @@ def _write_all(file: FileIO, data: bytes) -> None:
     view = memoryview(data)
     while view:
         view = view[file.write(view) :]
-
-
-def _write_snap_file(path: str, snapshot: Snapshot) -> None:
-    with open(path, "wb") as file:
-        file.write(encode_snap_file(snapshot))
 
 
 def _rename(source: str, target: str) -> None:
@@ -753,11 +732,8 @@ def _rename(source: str, target: str) -> None:
 
 def _remove(*paths: str) -> None:
     for path in paths:
-        try:
-            if not is_replaced(path):  # otherwise the next start removes the member's own file
-                os.unlink(path)
-        except FileNotFoundError:
-            pass
+        if not is_replaced(path):  # otherwise the next start removes the member's own file
+            Path(path).unlink(missing_ok=True)
 
 
 def _why_not_converted(source: str) -> str:

@@ -45,8 +45,6 @@ _VERSION: Final = re.compile(rf"{_NUMBER}\.{_NUMBER}\.{_NUMBER}(?:-{_SUFFIX})?(?
 @final
 @dataclass(frozen=True, order=True)
 class Version:
-    """A release; versions are compared number by number."""
-
     major: int
     minor: int
     patch: int = 0
@@ -56,7 +54,6 @@ class Version:
 
     @property
     def of_cluster(self) -> Version:
-        """The version without its patch number."""
         return Version(self.major, self.minor)
 
     @property
@@ -82,8 +79,7 @@ class OldReleaseError(Exception):
 def parse_version(text: str) -> Version:
     """Parse ``major.minor.patch``, optionally followed by a semver pre-release or build suffix.
 
-    Raises:
-        ValueError: the text is not a version.
+    Raises ValueError.
     """
     match = _VERSION.fullmatch(text)
     if match is None:
@@ -150,18 +146,13 @@ def next_version(agreed: str | None, smallest: Version | None, target: str | Non
 
 
 def have_release(versions: Mapping[int, MemberVersions | None], release: Version) -> bool:
-    """Return whether all members run the same release, apart from its patch number."""
     return all(
         said is not None and parse_version(said.server).of_cluster == release for said in versions.values()
     )
 
 
 def check_not_older(agreed: str | None) -> None:
-    """Check that this member supports the cluster version in its data.
-
-    Raises:
-        OldReleaseError: it does not.
-    """
+    """Check that this member supports the cluster version in its data. Raises OldReleaseError."""
     if agreed is not None and LOCAL_VERSION.of_cluster < parse_version(agreed):
         raise OldReleaseError(
             f"invalid downgrade; server version {ETCD_VERSION} is lower than determined cluster version"
@@ -225,43 +216,34 @@ async def _ask_version(member: MemberInfo, client: PeerHttpClient, log: Logger) 
 
 
 @final
+@dataclass(eq=False)
 class VersionMonitor:
     """Updates the cluster version while this member is the leader.
 
     ``run`` is a task of the member. ``term_began`` may be called at any time.
     """
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        position: MemberPosition,
-        propose: Propose,
-        client: PeerHttpClient | None,
-        timers: Timers,
-        log: Logger,
-    ) -> None:
-        self._cluster: Final = cluster
-        self._position: Final = position
-        self._propose: Final = propose
-        self._client: Final = client
-        self._timers: Final = timers
-        self._log: Final = log
-        self._wake: asyncio.Future[None] | None = None
-        self._due = False
+    _cluster: Cluster
+    _position: MemberPosition
+    _propose: Propose
+    _client: PeerHttpClient | None
+    _timers: Timers
+    _log: Logger
+    _wake: asyncio.Future[None] | None = None
+    _due: bool = False
 
     def term_began(self) -> None:
         """Check the version at once, because the first entry of a term was applied."""
         self._due = True
         if self._wake is not None:
-            _wake(self._wake)
+            settle(self._wake, None)
 
     async def run(self) -> None:
-        """Check the version periodically until cancelled."""
         while True:
             if not self._due:
                 self._wake = asyncio.get_running_loop().create_future()
                 seconds = until_next_period(self._timers, VERSION_MONITOR_SECONDS)
-                self._timers.call_later(seconds, partial(_wake, self._wake))
+                self._timers.call_later(seconds, partial(settle, self._wake, None))
                 await self._wake
             self._due = False
             await self._decide()
@@ -314,8 +296,3 @@ class VersionMonitor:
         except EtcdError as error:
             return error
         return (await applied).error
-
-
-def _wake(waiting: asyncio.Future[None]) -> None:
-    if not waiting.done():
-        waiting.set_result(None)

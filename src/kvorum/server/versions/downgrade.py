@@ -8,8 +8,10 @@ recorded in the log. It ends when all members run the older release, or when it 
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
-from typing import Final, final
+from typing import final
 
 from kvorum import errors
 from kvorum.cluster.membership import Cluster
@@ -22,15 +24,13 @@ from kvorum.state.apply.applier import Result
 
 
 @final
+@dataclass(eq=False)
 class Downgrade:
     """Validates, enables and cancels a downgrade. Each call returns the cluster version (``major.minor``)."""
 
-    def __init__(
-        self, cluster: Cluster, propose: Propose, linearizable_read: Callable[..., Awaitable[None]]
-    ) -> None:
-        self._cluster: Final = cluster
-        self._propose: Final = propose
-        self._linearizable_read: Final = linearizable_read
+    _cluster: Cluster
+    _propose: Propose
+    _linearizable_read: Callable[..., Awaitable[None]]
 
     async def validate(self, target: str) -> str:
         """Check that the cluster can be downgraded to the release ``target``.
@@ -79,10 +79,8 @@ class Downgrade:
 def cluster_version(text: str) -> Version:
     """Return the cluster version of a release. Raises EtcdError: ERR_WRONG_DOWNGRADE_VERSION_FORMAT."""
     for candidate in (text, f"{text}.0"):
-        try:
+        with suppress(ValueError):
             return parse_version(candidate).of_cluster
-        except ValueError:
-            continue
     raise errors.ERR_WRONG_DOWNGRADE_VERSION_FORMAT
 
 

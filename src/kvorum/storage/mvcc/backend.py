@@ -88,7 +88,6 @@ _BBOLT_LEASE_BYTES: Final = 28
 """The least that a lease takes in etcd's file: a leaf element of 16, a key of 8, and a record of 4."""
 
 ReadError: Final = lmdb.Error
-"""What a read raises if the database is closed or has failed."""
 
 
 @final
@@ -151,7 +150,6 @@ class Table:
         backend.note_changes(1, len(key) + len(value) + (0 if is_adjacent else backend.change_bytes))
 
     def delete(self, key: bytes) -> bool:
-        """Remove a key; return False if it did not exist."""
         self.flush()
         backend = self._backend
         if backend.changed is not None:
@@ -185,7 +183,6 @@ class Table:
 
     @property
     def size_bytes(self) -> int:
-        """The size of the table's pages."""
         self.flush()
         file, txn, db = self._backend.file, self._backend.txn, self._records.db
         return file.stat(txn, db, "psize") * file.stat(txn, db, *_PAGE_COUNTERS)
@@ -242,12 +239,10 @@ class Backend:
         headroom_bytes: how much address space must be free, besides as much as is used.
         synced: whether LMDB's commits wait for the disk.
         member_sync: how a member syncs the file. With it, the syncs can be deferred (``syncs.py``).
-        before_commit: called before each commit, to write what must be in it.
         on_commit: called when a commit is durable, with the seconds of its write and its sync.
         is_new: whether this member has just written the file, so that its structure needs no check.
 
-    Raises:
-        BackendError: the file cannot be opened, or is damaged.
+    Raises BackendError.
     """
 
     __slots__ = (
@@ -302,7 +297,6 @@ class Backend:
         headroom_bytes: int = MAP_HEADROOM_BYTES,
         synced: bool = True,
         member_sync: Sync | None = None,
-        before_commit: Callable[[], None] | None = None,
         on_commit: Callable[[float], None] | None = None,
         is_new: bool = False,
     ) -> None:
@@ -312,7 +306,9 @@ class Backend:
         self.commit_bytes = commit_bytes
         self._headroom = headroom_bytes
         self._synced: Final = synced
-        self.before_commit, self.on_commit = before_commit, on_commit
+        self.on_commit = on_commit
+        self.before_commit: Callable[[], None] | None = None
+        """Called before each commit, to write what must be in it."""
         self._failure: BackendError | None = None
         self._handed_out: Final[dict[bytes, Table]] = {}
         self.restarted_readers: Final[set[object]] = set()
@@ -323,7 +319,6 @@ class Backend:
         Those of the key table are left out."""
         self.commits = 0
         self.commit_seconds = 0.0
-        """How long the last commit took."""
         self.pending = self.pending_bytes = self.size = self._in_use = 0
         self.key_value_bytes = 0
         """The size of all values in the key table. The store counts them when it loads or changes them."""
@@ -349,10 +344,8 @@ class Backend:
         except (lmdb.Error, OSError) as error:
             raise BackendError(f"cannot open the database {path}: {cause_of(error, path)}") from error
         self.keys: TableRecords = self.file.tables[KEY_TABLE]
-        """The key table."""
 
     def _open(self, map_bytes: int, synced: bool) -> None:
-        """Open the file and its tables, and commit what it lacks."""
         self._env: lmdb.Environment = open_file(self.path, map_size=map_bytes, sync=synced)
         self._map_bytes: int = map_bytes
         self._page_bytes: int = int(self._env.stat()["psize"])
@@ -426,8 +419,7 @@ class Backend:
     def open_aside(self, path: str) -> Backend:
         """Open another database with as much address space, to exchange contents with it later.
 
-        Raises:
-            BackendError: the file cannot be opened.
+        Raises BackendError.
         """
         return Backend(
             path,
@@ -443,10 +435,7 @@ class Backend:
         """Exchange databases with another backend, which must be suspended and is suspended afterwards.
 
         Uncommitted changes of this backend are lost and its snapshots are closed. Existing ``Table`` objects
-        use the new database; tables that it lacks are created.
-
-        Raises:
-            BackendError: the disk failed, now or before.
+        use the new database; tables that it lacks are created. Raises BackendError.
         """
         if self._failure is not None:
             raise self._failure
@@ -486,7 +475,6 @@ class Backend:
         return self.file.stat(self.txn, self.keys.db, "entries")
 
     def note_changes(self, operations: int, size_bytes: int) -> None:
-        """Count changes that were written into the open transaction."""
         self.pending += operations
         self.pending_bytes += size_bytes
 
@@ -505,7 +493,6 @@ class Backend:
 
     @property
     def has_failed(self) -> bool:
-        """Whether commits are refused."""
         return self._failure is not None
 
     @property
@@ -601,7 +588,6 @@ class Backend:
     # --- tables, readers, sizes ---------------------------------------------------------------------------
 
     def table(self, name: bytes) -> Table:
-        """Return the table with this name; create it in the open transaction if it does not exist."""
         table = self._handed_out.get(name)
         if table is None:
             table = self._handed_out[name] = Table(self, self._records_of(name))
@@ -637,7 +623,6 @@ class Backend:
 
     @property
     def map_bytes(self) -> int:
-        """Address space of the map."""
         return self._map_bytes
 
     @property
@@ -648,7 +633,6 @@ class Backend:
         return self._measured[1]
 
     def _size_of(self, tables: Iterable[_Database]) -> int:
-        """Return the bytes of the pages of some tables, and of the file's own pages."""
         return (2 + sum(map(self._pages_of, (None, *tables)))) * self._page_bytes
 
     def _pages_of(self, table: _Database | None) -> int:
@@ -718,7 +702,6 @@ class BackendSnapshot:
 
     @property
     def tables(self) -> list[bytes]:
-        """Names of the tables, in order."""
         return sorted(self._tables)
 
     def chunk(self, table: bytes, after: bytes, limit: int) -> list[tuple[bytes, bytes]]:

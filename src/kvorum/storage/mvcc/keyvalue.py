@@ -81,7 +81,6 @@ def key_of_stored(stored: bytes) -> bytes:
 
 
 def key_end(kv: bytes) -> int:
-    """Return the offset after the key of a serialized KeyValue that has a key."""
     length, at = read_varint(kv, 1)
     return at + length
 
@@ -97,17 +96,14 @@ _VARINT: Final = rb"(%b)" % _NUMBER
 _match_revisions: Final = re.compile(
     rb"(?:\x10%b)?(?:\x18%b)?(?:\x20%b)?" % (_VARINT, _VARINT, _VARINT)
 ).match
-"""Match create revision, mod revision and version after the key."""
 
 _skip_revisions: Final = re.compile(rb"\x10%b\x18%b\x20%b" % (_NUMBER, _NUMBER, _NUMBER)).match
 """Match the same if all three are there. The pattern has no groups and no options, which halves its time."""
 
 _match_creation: Final = re.compile(rb"\x10%b\x18\1\x20\x01" % _VARINT).match
-"""Match a create revision equal to the mod revision, and version 1."""
 
 
 def is_creation(kv: bytes) -> bool:
-    """Return whether a put created its key."""
     return _match_creation(kv, kv[1] + 2 if kv[1] < 0x80 else key_end(kv)) is not None
 
 
@@ -214,7 +210,6 @@ def parse_after_key(kv: bytes, at: int, end: int) -> tuple[int, int, int, int, i
 
 
 def without_value(kv: bytes) -> bytes:
-    """Return a put without its value (``keys_only``)."""
     found = _skip_revisions(kv, kv[1] + 2) if kv and kv[0] == _KEY and kv[1] < 0x80 else None
     at = (found or _revisions_of(kv)).end()
     if at == len(kv) or kv[at] != _VALUE:

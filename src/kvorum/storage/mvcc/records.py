@@ -70,18 +70,12 @@ _SUSPECT_TEXTS: Final = ["MDB_", *map(os.strerror, (errno.EINVAL, errno.EFAULT, 
 
 @final
 class RecordFile:
-    """The tables of an open file.
-
-    Raises: as ``read_digests``.
-    """
-
-    __slots__ = ("_written", "fatal_fault", "is_checked", "on_damage", "path", "tables")
+    """The tables of an open file. Raises as ``read_digests``."""
 
     def __init__(self, path: str, env: lmdb.Environment, txn: lmdb.Transaction[bytes]) -> None:
         digests = read_digests(path, env, txn)
         self.path = path
         self.is_checked: Final = digests is not None
-        """Whether the format has checksums."""
         self.fatal_fault = ""
         """The fault of a damaged page, after which LMDB refuses the transaction."""
         self.on_damage: Callable[[DamagedDatabaseError], None] | None = None
@@ -185,7 +179,6 @@ class TableRecords:
         return None if stored is None else self._value(key, stored)
 
     def require(self, txn: lmdb.Transaction[bytes], key: bytes) -> bytes:
-        """Return the value of a key that the index names."""
         try:
             stored = txn.get(key, None, self.db)
         except lmdb.Error as error:
@@ -195,7 +188,6 @@ class TableRecords:
         return self._value(key, stored)
 
     def last_key(self, txn: lmdb.Transaction[bytes]) -> bytes:
-        """Return the key of the last record, or b"" if there is none."""
         try:
             cursor = txn.cursor(self.db)
             return self._intact_key(cursor) if cursor.last() else b""
@@ -472,7 +464,6 @@ class TableRecords:
 
 
 def _take(source: Iterator[tuple[bytes, bytes]], count: int, most_bytes: int) -> tuple[list[bytes], int]:
-    """Return the keys and stored values of the next records in turn, and the size of the values."""
     parts: list[bytes] = []
     size = 0
     for key, stored in source:

@@ -20,9 +20,7 @@ if TYPE_CHECKING:
     from kvorum.storage.mvcc.store import Store
 
 STEP_KEYS: Final = 512
-"""Number of keys read in one step."""
 STEP_BYTES: Final = 1024 * 1024
-"""A step ends after this many bytes of KeyValues, or of keys."""
 FETCHED_AT_ONCE: Final = 64
 """The maximum number of KeyValues in a small range, which is read without a scan."""
 _CHANGES_PER_KEY: Final = 8
@@ -51,8 +49,7 @@ class StoreReplacedError(Exception):
 def main_of_read(store: Store, current: int, revision: int) -> int:
     """Return the main revision to read for a requested ``revision``, in a view at ``current``.
 
-    Raises:
-        CompactedError, FutureRevisionError: that revision cannot be read.
+    Raises CompactedError or FutureRevisionError.
     """
     if revision <= 0 or revision == current:
         return current
@@ -64,7 +61,6 @@ def main_of_read(store: Store, current: int, revision: int) -> int:
 
 
 def fetch_batch(store: Store, revisions: list[bytes], most_bytes: int = STEP_BYTES) -> list[bytes]:
-    """Fetch the KeyValues of packed revisions: all of them, or only the first ones if they are large."""
     return store.backend.keys.fetch(store.backend.txn, revisions, most_bytes)
 
 
@@ -72,17 +68,15 @@ def fetch_batch(store: Store, revisions: list[bytes], most_bytes: int = STEP_BYT
 class Scan:
     """The keys of a range at one revision, in ascending or descending order.
 
-    Close it, or use it as a context manager: compactions wait for it.
+    Close it, or use it as a context manager: compactions wait for it. Each read may raise
+    StoreReplacedError.
 
     Args:
-        store: the store to read.
         current: the reader's current revision: the store's, or that of the reader's own transaction.
         key, range_end: as for ``Store.range``; not for a single key.
         revision: the revision to read, 0 for ``current``.
-        backwards: begin with the last key.
 
-    Raises:
-        CompactedError, FutureRevisionError: that revision cannot be read.
+    Raises CompactedError or FutureRevisionError.
     """
 
     __slots__ = (
@@ -141,11 +135,7 @@ class Scan:
         return bool(self._unread)
 
     def read(self, limit: int = STEP_KEYS, most_bytes: int = STEP_BYTES) -> list[bytes]:
-        """Visit the next ``limit`` keys, fewer if their KeyValues reach ``most_bytes``; return the KeyValues.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
-        """
+        """Visit the next ``limit`` keys, fewer if they reach ``most_bytes``; return their KeyValues."""
         revisions = self._unread or self.step(limit)
         if 0 < len(self._unread) < min(len(self.fetched), limit) and not self._at_end:
             revisions += self.step(limit - len(revisions))  # a short batch would be copied once more
@@ -194,11 +184,7 @@ class Scan:
         return kvs
 
     def step(self, limit: int = STEP_KEYS) -> list[bytes]:
-        """Visit the next ``limit`` keys; return the packed revisions of those that existed.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
-        """
+        """Visit the next ``limit`` keys; return the packed revisions of those that existed."""
         keys, index = self._next_keys(limit), self.store.index
         found = index.revisions(keys) if self._at_head else index.existing_at(keys, self._bound)
         self.seen += len(found)
@@ -209,9 +195,6 @@ class Scan:
 
         The step visits fewer keys if it has to read large KeyValues for them. The next call of this method
         continues with the others.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
         """
         self._check_replaced()
         index = self.store.index
@@ -242,11 +225,7 @@ class Scan:
         return keys
 
     def fetch(self, states: list[bytes]) -> list[bytes]:
-        """Return the KeyValues of states or packed revisions: all, or only the first ones if they are large.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
-        """
+        """Return the KeyValues of states or packed revisions: all, or the first ones if they are large."""
         return self._fetch([state[:REVISION_BYTES] for state in states], STEP_BYTES)
 
     def _fetch(self, revisions: list[bytes], most_bytes: int) -> list[bytes]:
@@ -265,12 +244,8 @@ class Scan:
         If the range is a large part of the store, this is much faster than ``read``, because the records are
         read in the order in which they are stored.
 
-        Args:
-            wanted: returns False for a record that may be left out, which saves its lookup in the index.
-                It also gets old and deleted KeyValues. ``seen`` does not count what is left out.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
+        ``wanted`` returns False for a record that may be left out, which saves its lookup in the index.
+        It also gets old and deleted KeyValues. ``seen`` does not count what is left out.
         """
         if self._position is None:
             most = _RECORDS_PER_KEY * (self._count_now or 0)
@@ -297,11 +272,7 @@ class Scan:
         return found
 
     def count(self, limit: int = STEP_KEYS) -> Steps[int]:
-        """Count the keys of the whole range, ``limit`` per step. Call it before the first ``step``.
-
-        Raises:
-            StoreReplacedError: a snapshot has replaced the store; begin again.
-        """
+        """Count the keys of the whole range, ``limit`` per step. Call it before the first ``step``."""
         total = self._count_now
         if total is None or self.main != self.current:
             total = yield from self._count_before_changes(limit)
@@ -345,7 +316,6 @@ class Scan:
             raise StoreReplacedError
 
     def close(self) -> None:
-        """Allow compactions to continue."""
         if self._open:
             self._open = False
             self.store.compactions.unpin(self.main)
@@ -363,8 +333,6 @@ class HistoryPass:
 
     ``position`` is a lower bound of the revisions that are left.
     """
-
-    __slots__ = ("_backend", "position")
 
     def __init__(self, backend: Backend) -> None:
         self._backend: Final = backend

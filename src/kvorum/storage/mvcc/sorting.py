@@ -24,19 +24,12 @@ _SAMPLES: Final = 4 * RUN_SIZE
 """The number of samples that determine the parts; sorting their fields takes 4 ms."""
 _RUNS_FREED_AT_ONCE: Final = 16
 MOST_TOP_ITEMS: Final = 1024
-"""The largest limit of ``TopItems``."""
 _FIELD: Final = itemgetter(0)
 
 
 @final
 class Sorter[Item]:
-    """Sorts key-values, or other items, by one of their fields.
-
-    Args:
-        field: returns the field to sort by.
-        descending: whether to return the largest first.
-        limit: the number of items to return; 0 for all.
-    """
+    """Sorts key-values, or other items, by one of their fields. It returns ``limit`` items, all if 0."""
 
     __slots__ = ("_descending", "_field", "_limit", "_run", "_runs")
 
@@ -58,7 +51,6 @@ class Sorter[Item]:
             garbage.collect_young()
 
     def _end_run(self) -> None:
-        """Sort the run, and discard what exceeds the limit."""
         run, self._run = self._run, []
         run.sort(key=self._field, reverse=self._descending)
         if self._limit:
@@ -80,7 +72,7 @@ class Sorter[Item]:
         runs = self._runs
         if len(runs) == 1:
             yield [*runs[0][:: -1 if self._descending else 1]]
-        elif runs:
+        else:
             yield from self._merge()
             yield from self.free()
 
@@ -91,7 +83,6 @@ class Sorter[Item]:
             yield []
 
     def _merge(self) -> Iterator[list[Item]]:
-        """Yield parts that lie between cuts."""
         runs, field = self._runs, self._field
         total = sum(map(len, runs))
         stride = total // _SAMPLES + 1
@@ -141,7 +132,6 @@ class Sorter[Item]:
         yield kvs
 
     def _merged(self, begins: list[int], ends: list[int]) -> list[Item]:
-        """Merge one range of each run."""
         step = -1 if self._descending else 1
         kvs: list[Item] = []
         for run, begin, end in zip(self._runs, begins, ends, strict=True):
@@ -155,11 +145,7 @@ class TopItems:
     """Keeps the first few of very many key-values, sorted by one of their fields, and no others.
 
     The key-values may be added in any order. Those that compare equal are returned in the order of their
-    keys.
-
-    Args:
-        field, descending: as for ``Sorter``.
-        limit: the number of key-values to return, ``MOST_TOP_ITEMS`` at most.
+    keys. ``limit`` is ``MOST_TOP_ITEMS`` at most.
     """
 
     __slots__ = ("_descending", "_field", "_found", "_last", "_limit")

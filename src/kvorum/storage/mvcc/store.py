@@ -21,21 +21,13 @@ to delete; the backend's ``key_value_bytes`` is the size of all records; the ind
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import nullcontext
-from typing import Final, Unpack, final
+from typing import Any, Final, Unpack, final
 
 from kvorum.base.keyset import KeySet, group_keys
 from kvorum.base.large_dict import LargeDict
-from kvorum.base.limits import (
-    BACKEND_BATCH_INTERVAL_SECONDS,
-    BACKEND_BATCH_LIMIT,
-    COMMIT_PART_BYTES,
-    INITIAL_MAP_BYTES,
-    MAP_HEADROOM_BYTES,
-    MAX_COMMIT_BYTES,
-    MIN_KEYS_TO_FREEZE,
-)
+from kvorum.base.limits import COMMIT_PART_BYTES, MIN_KEYS_TO_FREEZE
 from kvorum.base.steps import interruptible
 from kvorum.runtime import failpoint, garbage
 from kvorum.storage.mvcc.applied import AppliedPosition
@@ -50,7 +42,6 @@ from kvorum.storage.mvcc.maintenance.install import PreparedStore, put_in_place
 from kvorum.storage.mvcc.revision import main_of, pack_revision
 from kvorum.storage.mvcc.revision_list import RevisionList
 from kvorum.storage.mvcc.scan import CompactedError, FutureRevisionError
-from kvorum.storage.mvcc.sync_record import Sync
 from kvorum.storage.mvcc.unfinished import remove_unfinished
 from kvorum.storage.mvcc.view import RangeOptions, RangeResult, ReadView
 from kvorum.storage.mvcc.write import WriteTxn
@@ -90,11 +81,7 @@ class Store:
     )
 
     def __init__(self, backend: Backend, with_keys: bool = True) -> None:
-        """Verify and load the contents of the backend. ``Store.open`` creates both.
-
-        Raises:
-            BackendError: a record is damaged, or the tables contradict each other.
-        """
+        """Verify and load the contents of the backend. ``Store.open`` creates both. Raises BackendError."""
         self.backend: Final = backend
         self.index: Final = KeyIndex()
         self.applied: Final = AppliedPosition(backend)
@@ -126,7 +113,6 @@ class Store:
         self._load_position(main_of(last) if last else 0)
 
     def _load_index(self, with_keys: bool) -> bytes:
-        """Load the keys, or only the last record. Returns its packed revision."""
         backend = self.backend
         start = b"" if with_keys else backend.keys.last_key(backend.txn)
         listed, batches = RevisionList(), backend.keys.batches(backend.txn, start, is_whole=with_keys)
@@ -144,43 +130,21 @@ class Store:
         cls,
         path: str,
         *,
-        clock: Callable[[], float],
-        batch_interval_seconds: float = BACKEND_BATCH_INTERVAL_SECONDS,
-        batch_limit: int = BACKEND_BATCH_LIMIT,
-        commit_bytes: int = MAX_COMMIT_BYTES,
-        map_bytes: int = INITIAL_MAP_BYTES,
-        headroom_bytes: int = MAP_HEADROOM_BYTES,
-        on_commit: Callable[[float], None] | None = None,
         beside_loop: bool = False,
         read_only: bool = False,
-        synced: bool = True,
-        member_sync: Sync | None = None,
         with_keys: bool = True,
+        **options: Any,
     ) -> Store:
         """Open or create the database file and build the index from it.
 
         The garbage collector is paused during loading, and the loaded keys are then frozen, because scanning
         them would free nothing. With ``beside_loop``, an event loop runs on another thread: the collector
         stays on, and no single step takes long. With ``read_only``, the file stays as it is, unless the
-        caller commits. Without ``synced``, commits do not wait for the disk. ``Backend`` explains
-        ``member_sync``. Without ``with_keys``, only the last record is loaded, for a tool that reads no keys.
-
-        Raises:
-            BackendError: the file cannot be opened or contradicts itself.
+        caller commits. Without ``with_keys``, only the last record is loaded, for a tool that reads no keys.
+        The other ``options`` are those of ``Backend``.
+        Raises BackendError.
         """
-        backend = Backend(
-            path,
-            clock=clock,
-            batch_interval_seconds=batch_interval_seconds,
-            batch_limit=batch_limit,
-            commit_bytes=commit_bytes,
-            map_bytes=map_bytes,
-            headroom_bytes=headroom_bytes,
-            on_commit=on_commit,
-            synced=synced,
-            member_sync=member_sync,
-            is_new=beside_loop,
-        )
+        backend = Backend(path, is_new=beside_loop, **options)
         try:
             with nullcontext() if beside_loop else garbage.paused():
                 store = cls(backend, with_keys)
@@ -196,11 +160,7 @@ class Store:
         return store
 
     def _load_position(self, newest_revision: int) -> None:
-        """Read the applied index and the compaction markers from the backend.
-
-        Args:
-            newest_revision: the main revision of the newest record, 0 if there is none.
-        """
+        """Read the applied index and the compaction markers from the backend."""
         self.applied.load()
         self.compactions.load()
         # The newest records may all have been tombstones that a compaction removed.
@@ -241,15 +201,10 @@ class Store:
 
     @property
     def dirty(self) -> bool:
-        """Whether there are uncommitted changes."""
         return self.backend.pending > 0 or self.applied.index != self.applied.written_index
 
     def commit(self) -> None:
-        """Commit everything applied so far, together with the consistent index.
-
-        Raises:
-            BackendError: the disk failed; see ``backend.py``.
-        """
+        """Commit everything applied so far, together with the consistent index. Raises BackendError."""
         assert not self._writing, "a commit inside a transaction"
         assert not self.paused, "a commit within a log entry"
         self.backend.commit()
@@ -258,7 +213,6 @@ class Store:
 
     @property
     def open_changes(self) -> int:
-        """The number of changes in the open transaction, or 0 without one."""
         return 0 if self._writing is None else len(self._writing.changes)
 
     def must_wait(self) -> bool:
@@ -270,10 +224,7 @@ class Store:
         """Commit what an unfinished transaction has written so far, if there is much to commit.
 
         ``index`` and ``term`` are those of the log entry before the transaction's. If the process dies, the
-        next start removes the part (``unfinished.py``). Returns whether it committed.
-
-        Raises:
-            BackendError: the disk failed.
+        next start removes the part (``unfinished.py``). Returns whether it committed. Raises BackendError.
         """
         writing = self._writing
         if writing is None or writing.size_bytes + self.backend.pending_bytes < COMMIT_PART_BYTES:
@@ -305,11 +256,7 @@ class Store:
         return False
 
     def close(self) -> None:
-        """Commit, unless a transaction is open, and close the database.
-
-        Raises:
-            BackendError: that commit failed.
-        """
+        """Commit, unless a transaction is open, and close the database. Raises BackendError."""
         if self.paused or self.backend.has_failed:  # the Raft log has the entries that are not committed
             self.backend.abandon()
             return
@@ -355,25 +302,18 @@ class Store:
         return ReadView(self)
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the serialized KeyValue of a key at the current revision, None if the key does not exist."""
         is_ahead = self.paused or self._is_abandoned
         found = self.index.get_at(key, self.revision) if is_ahead else self.index.get(key)
         return None if found is None else self.record(found)
 
     def record(self, revision: bytes) -> bytes:
-        """Return the KeyValue of a packed revision that exists."""
         return self.backend.keys.require(self.backend.txn, revision)
 
     def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
         """Return the keys of a range, at the current revision or an older one.
 
-        Args:
-            key: the key, or the first key of the range.
-            range_end: the end of the range, exclusive. Empty: only ``key``. One zero byte: no upper bound.
-            options: see ``RangeOptions``.
-
-        Raises:
-            CompactedError, FutureRevisionError: that revision cannot be read.
+        ``range_end`` is exclusive. If it is empty, only ``key`` is read, and one zero byte is no upper bound.
+        Raises CompactedError or FutureRevisionError.
         """
         return self.read().range(key, range_end, **options)
 
@@ -415,7 +355,6 @@ class Store:
         return None if packed is None else self.record(packed)
 
     def fetch(self, revisions: list[bytes]) -> list[bytes]:
-        """Return the KeyValues of packed revisions that exist."""
         return [self.record(revision) for revision in revisions]
 
     # --- compaction and hashes ----------------------------------------------------------------------------
@@ -434,10 +373,7 @@ class Store:
         """Schedule the removal of what cannot be seen at or after a revision.
 
         ``Compactions.step`` does the work. Reads below the revision fail from now on.
-
-        Raises:
-            CompactedError: the revision is not above the last compaction's.
-            FutureRevisionError: the revision is above the current one.
+        Raises CompactedError or FutureRevisionError.
         """
         if revision <= self.compact_revision:
             raise CompactedError
@@ -459,9 +395,7 @@ class Store:
     def hash_kv_job(self, revision: int = 0) -> HashKvJob:
         """Begin a HashKV at a revision, 0 for the current one; see ``maintenance/hash.py``.
 
-        Raises:
-            CompactedError: the revision is below the compact revision.
-            FutureRevisionError: the revision is above the current one.
+        Raises CompactedError or FutureRevisionError.
         """
         if 0 < revision < self.compact_revision:
             raise CompactedError
@@ -471,14 +405,12 @@ class Store:
         return HashKvJob(self, max(revision, -1) or self.revision)
 
     def hash_kv(self, revision: int = 0) -> HashKvResult:
-        """Calculate a HashKV in one call (tools and tests)."""
         with self.hash_kv_job(revision) as job:
             while not job.step():
                 pass
             return job.result
 
     def hash_job(self) -> HashJob:
-        """Commit, and begin a hash of the whole database as committed."""
         if self.dirty:
             self.commit()
         return HashJob(self.backend)

@@ -62,7 +62,6 @@ class Syncs:
         self.log_index = 0
         """How far the log on disk reached when the member stopped. The Ready loop sets it."""
         self.unsynced = 0
-        """The number of commits that are not durable."""
         self._clock: Final = clock
         self._failed: Final = failed
         self._report: Final = report
@@ -79,7 +78,6 @@ class Syncs:
 
     @property
     def is_deferred(self) -> bool:
-        """Whether a commit returns before it is durable."""
         return self._wake is not None
 
     def use(self, env: lmdb.Environment, file: SyncRecord | None) -> None:

@@ -47,7 +47,6 @@ _READ_BYTES: Final = 1 << 20
 class _Page(NamedTuple):
     flags: int
     size: int
-    """Number of elements."""
     content: bytes
     """The page with its header, so offsets are relative to the page."""
     name: str
@@ -57,9 +56,7 @@ class _Page(NamedTuple):
 class BboltReader:
     """A mapped bbolt file, which must not be truncated meanwhile. Close it or use it as a context manager.
 
-    Raises:
-        BboltError: the file is not a valid bbolt file.
-        OSError: the file cannot be opened.
+    Raises BboltError or OSError.
     """
 
     def __init__(self, path: str) -> None:
@@ -84,7 +81,6 @@ class BboltReader:
 
     @property
     def buckets(self) -> list[bytes]:
-        """Names of the top-level buckets, in order."""
         return list(self._roots)
 
     def records(self, bucket: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -128,7 +124,6 @@ class BboltReader:
     # --- metas and the root ---------------------------------------------------------------------------------
 
     def _newest_meta(self) -> Meta:
-        """Return the valid meta page with the higher transaction."""
         found: list[Meta] = []
         try:
             found.append(decode_meta(self._map[:META_BYTES]))
@@ -158,7 +153,6 @@ class BboltReader:
         return meta
 
     def _read_roots(self) -> dict[bytes, bytes]:
-        """Return each bucket's root, as stored in the leaves of the root bucket."""
         roots: dict[bytes, bytes] = {}
         for flags, key, value in self._elements(BUCKET.pack(self.meta.root, 0), "the root"):
             if flags != BUCKET_ELEMENT:
@@ -173,7 +167,6 @@ class BboltReader:
     # --- trees ----------------------------------------------------------------------------------------------
 
     def _elements(self, root: bytes, name: str) -> Iterator[tuple[int, bytes, bytes]]:
-        """Yield the elements of a tree's leaves in order: (flags, key, value)."""
         page = BUCKET.unpack_from(root)[0]
         if page == 0:
             header = root[BUCKET.size :][:PAGE_HEADER_BYTES].ljust(PAGE_HEADER_BYTES, b"\0")
@@ -191,7 +184,6 @@ class BboltReader:
                 yield from elements
 
     def _leaves(self, root: int, name: str) -> Iterator[_Page]:
-        """Yield the leaves of a tree in order, depth first."""
         budget = self.meta.pages
         path = [iter((root,))]
         while path:
@@ -213,7 +205,6 @@ class BboltReader:
                 path.append(iter(self._branch(page)))
 
     def _page(self, number: int, name: str) -> tuple[_Page, int]:
-        """Return a page and the number of pages it spans."""
         meta = self.meta
         if not 2 <= number < meta.pages:
             raise BboltError(f"{self.path}: {name}: page {number} of {meta.pages}")
@@ -269,9 +260,7 @@ def is_bbolt_file(path: str) -> bool:
 def check_digest(path: str) -> bool:
     """Check the SHA-256 that follows the database in a backup. Returns False if the file has none.
 
-    Raises:
-        BboltError: the checksum is wrong.
-        OSError: the file cannot be read.
+    Raises BboltError or OSError.
     """
     with open(path, "rb") as file:
         left = os.fstat(file.fileno()).st_size - _DIGEST_BYTES

@@ -1,7 +1,5 @@
 """Converts a bbolt file to a Kvorum database, in a separate process.
 
-Run it as ``python -m kvorum.storage.snapshot.import_bbolt``.
-
 All pages and records of the file are checked, and so is its log position. The new database is durable, but
 does not yet have the name under which a member opens it.
 
@@ -44,7 +42,6 @@ from kvorum.storage.v2.dump import TreeError, complete_up_to, copy_v2, lacks_aft
 
 _COUNTED_BYTES: Final = 1024 * 1024
 IMPORT_ERRORS: Final = (BboltError, SchemaError, TreeError, BackendError, OSError)
-"""The errors that ``import_database`` raises for an unusable file."""
 
 
 class ImportResult(NamedTuple):
@@ -52,7 +49,6 @@ class ImportResult(NamedTuple):
     unknown_buckets: tuple[bytes, ...]
     """Buckets that Kvorum does not know and that were skipped."""
     sync_seconds: float
-    """How long the final sync took."""
 
 
 def import_database(
@@ -65,7 +61,6 @@ def import_database(
     """Create the database ``target`` from the bbolt file ``source``.
 
     Args:
-        source: the bbolt file.
         target: a path where no file exists. After an error, the caller must remove the file.
         position: the snapshot's log position; None to use the file's own.
         v2: etcd's JSON of the v2 tree, or the database to copy it from. Without either, and without a
@@ -96,19 +91,24 @@ def write_database(
     position: SnapshotPosition | None,
     v2: bytes | CommittedReader,
 ) -> ImportResult:
-    """Create a database from the names and records of tables. The rest is as in ``import_database``."""
     writer = BulkWriter(target, expected_bytes)
     try:
         count = sum(writer.append(name, records) for name, records in tables)
         if position is not None:
-            _write_position(writer, position)
+            writer.put(META, CONSISTENT_INDEX, position.index.to_bytes(8, "big"))
+            writer.put(META, TERM, position.term.to_bytes(8, "big"))
+            writer.put(META, CONF_STATE, encode_conf_state(position.conf_state))
         if isinstance(v2, bytes):
             load_v2(v2, writer)
         else:
             copy_v2(v2, writer, _complete_up_to(v2))
         if position is None or not isinstance(v2, bytes):
             writer.delete(CLUSTER_TABLE, V2_MEMBERS_KEY)  # etcd does not keep it up to date
-        _import_members(writer, position)
+        configured = () if position is None else (*position.conf_state.voters, *position.conf_state.learners)
+        try:
+            adopt_members(writer, configured)
+        except (ValueError, TypeError) as error:
+            raise TreeError(f"the members in the v2 tree are not etcd's: {error}") from error
         started = time.perf_counter()
         writer.finish()
     except BaseException:
@@ -131,22 +131,7 @@ def _counting(
 
 
 def _complete_up_to(own: CommittedReader) -> int:
-    """Return the log index up to which the v2 tree of a member's database has all writes."""
     return complete_up_to(own, own_position(lambda key: own.get(META, key)).index)
-
-
-def _import_members(writer: BulkWriter, position: SnapshotPosition | None) -> None:
-    configured = () if position is None else (*position.conf_state.voters, *position.conf_state.learners)
-    try:
-        adopt_members(writer, configured)
-    except (ValueError, TypeError) as error:
-        raise TreeError(f"the members in the v2 tree are not etcd's: {error}") from error
-
-
-def _write_position(writer: BulkWriter, position: SnapshotPosition) -> None:
-    writer.put(META, CONSISTENT_INDEX, position.index.to_bytes(8, "big"))
-    writer.put(META, TERM, position.term.to_bytes(8, "big"))
-    writer.put(META, CONF_STATE, encode_conf_state(position.conf_state))
 
 
 def main(argv: Sequence[str]) -> int:

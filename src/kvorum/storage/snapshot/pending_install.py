@@ -45,15 +45,13 @@ class InterruptedInstallError(DamageError):
 
 
 def received_path(directory: str, index: int) -> str:
-    """Return the path of the received database of the snapshot at ``index``."""
     return os.path.join(directory, f"{index:016x}.snap.lmdb")
 
 
 def awaits_install(database: str, snapshot_index: int) -> bool:
     """Return whether a database is older than the snapshot after which the log begins.
 
-    Raises:
-        BackendError: the database cannot be read.
+    Raises BackendError.
     """
     return _index_of(database) < snapshot_index
 
@@ -63,7 +61,6 @@ def finish_install(directory: str, database: str, snapshot_index: int) -> bool:
 
     Args:
         directory: the snap directory; unused files in it are removed.
-        database: the member's own database.
         snapshot_index: index of the snapshot after which the log begins, 0 for none.
 
     Raises:
@@ -110,8 +107,7 @@ def _index_of(path: str) -> int:
 def remove_orphans(directory: str) -> list[str]:
     """Remove received files that will not be used; return their names. Do not call it during a transfer.
 
-    Raises:
-        OSError: the disk failed.
+    Raises OSError.
     """
     gone = [name for name in sorted(os.listdir(directory)) if _ORPHAN.fullmatch(name)]
     for name in gone:

@@ -70,22 +70,16 @@ class SnapshotPosition:
 
 
 type Get = Callable[[bytes], bytes | None]
-"""Returns a record of ``meta``."""
 
 
 def own_position(get: Get) -> SnapshotPosition:
-    """Return the log position of a Kvorum database."""
     return SnapshotPosition(
         _number(get(CONSISTENT_INDEX)), _number(get(TERM)), decode_conf_state(get(CONF_STATE) or b"")
     )
 
 
 def etcds_position(get: Get) -> SnapshotPosition:
-    """Return the log position of an etcd database.
-
-    Raises:
-        SchemaError: the position does not have etcd's format.
-    """
+    """Return the log position of an etcd database. Raises SchemaError."""
     conf_state = get(CONF_STATE)
     state = ConfState() if conf_state is None else conf_state_from_json(conf_state)
     return SnapshotPosition(_number(get(CONSISTENT_INDEX)), _number(get(TERM)), state)
@@ -111,7 +105,6 @@ def to_etcd(bucket: bytes, records: Iterable[tuple[bytes, bytes]]) -> Iterator[t
 
 
 def keys_to_etcd(batch: tuple[list[bytes], list[bytes]]) -> tuple[list[bytes], list[bytes]]:
-    """Convert a batch of revisions and their stored values to the keys and values of etcd's bucket."""
     return [etcd_key(packed) for packed in batch[0]], [stored[:-CHECKSUM_BYTES] for stored in batch[1]]
 
 
@@ -127,7 +120,6 @@ def with_storage_version(
 
 
 def without_v3(bucket: bytes, records: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-    """Return only those records of a bucket that describe the members and the log position."""
     if bucket == META:
         return iter([record for record in records if record[0] in (CONSISTENT_INDEX, TERM, CONF_STATE)])
     return records if bucket in (b"cluster", b"members", b"members_removed") else iter(())
@@ -136,8 +128,7 @@ def without_v3(bucket: bytes, records: Iterator[tuple[bytes, bytes]]) -> Iterato
 def from_etcd(bucket: bytes, records: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     """Convert records of an etcd bucket to those of Kvorum's table; KeyValues are checked completely.
 
-    Raises:
-        SchemaError: during the iteration, if a record is invalid for its bucket.
+    Raises SchemaError.
     """
     if bucket == KEY:
         return map(_key_value, records)
@@ -187,11 +178,7 @@ def conf_state_to_json(state: ConfState) -> bytes:
 
 
 def conf_state_from_json(data: bytes) -> ConfState:
-    """Decode a configuration from Go's JSON.
-
-    Raises:
-        SchemaError: the data is not such JSON.
-    """
+    """Decode a configuration from Go's JSON. Raises SchemaError."""
     try:
         fields = json.loads(data)
         return ConfState(

@@ -26,8 +26,7 @@ def copy_tables(
 ) -> None:
     """Create a durable database with the records as they are stored. Their checksums are not verified.
 
-    Raises:
-        lmdb.Error, OSError: the source is damaged, the file exists, or the disk failed or is full.
+    Raises lmdb.Error or OSError.
     """
     with (
         open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file,
@@ -46,7 +45,6 @@ def copy_tables(
 def _commit_in_parts(
     source: lmdb.Transaction[bytes], tables: Iterable[TableRecords], target: lmdb.Environment
 ) -> Iterator[None]:
-    """Copy the records, and yield after each commit."""
     txn, size = target.begin(write=True), 0
     for table in tables:
         db = target.open_db(table.name, txn)

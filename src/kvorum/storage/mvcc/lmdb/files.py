@@ -16,7 +16,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, nullcontext, suppress
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple, final
 
 import lmdb
@@ -46,7 +46,6 @@ from kvorum.storage.own_directory import check_not_replaced
 BULK_COMMIT_RECORDS: Final = 100_000
 """Records between two commits of a new database. LMDB keeps the pages of a write transaction in memory."""
 _BULK_COMMIT_BYTES: Final = 1024 * 1024
-"""Bytes of values between two such commits."""
 BULK_SYNC_BYTES: Final = 64 * 1024 * 1024
 """After a new database has grown by this, a thread syncs it. So the disk works while more records come, and
 the last sync is short."""
@@ -92,11 +91,9 @@ class CommittedTables:
 
     @property
     def tables(self) -> list[bytes]:
-        """Names of the tables, in order."""
         return list(self._tables)
 
     def get(self, table: bytes, key: bytes) -> bytes | None:
-        """Return the value of a key, None if the key or the table does not exist."""
         return self._tables[table].get(self._txn, key) if table in self._tables else None
 
     def records(self, table: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -142,7 +139,6 @@ class CommittedReader(CommittedTables):
     """The last committed state of a database that another process has open. Use it as a context manager.
 
     Args:
-        path: the database file.
         map_bytes: address space, as much as the writer has.
         expected: the identity that the files must have; None for a database that no process has open.
         only: the tables whose structure is checked first, if no process has the file open; None for all.
@@ -188,7 +184,6 @@ class CommittedReader(CommittedTables):
 
     @property
     def size_in_use(self) -> int:
-        """The size of the pages of all tables."""
         stats = [self._txn.stat(table.db) for table in self._tables.values()]
         return sum(s["psize"] * (s["branch_pages"] + s["leaf_pages"] + s["overflow_pages"]) for s in stats)
 
@@ -199,9 +194,7 @@ class CommittedReader(CommittedTables):
         """Verify checksum, order, count and digest of the records of all tables. Returns their number.
 
         ``progress`` is called after about every 256 KiB with the bytes since its last call, and may sleep.
-
-        Raises:
-            DamagedDatabaseError: the first fault.
+        Raises DamagedDatabaseError.
         """
         count = size = 0
         for table in self._tables:
@@ -234,7 +227,8 @@ class CommittedReader(CommittedTables):
             self._check_beside_writer()  # LMDB has many errors for a damaged page
             if isinstance(self._file.explain(error), DamagedDatabaseError):
                 self.verify()  # only the original can tell which of the two files is damaged
-            raise OSError(f"cannot copy the database to {path}: {_fault_of(error, path)}") from error
+            fault = error.fault if isinstance(error, DamagedDatabaseError) else cause_of(error, path)
+            raise OSError(f"cannot copy the database to {path}: {fault}") from error
 
     def _check_beside_writer(self) -> None:
         """Check the structure of a file that a member has open. Any other was checked at the start."""
@@ -253,10 +247,6 @@ class CommittedReader(CommittedTables):
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-def _fault_of(error: Exception, path: str) -> str:
-    return error.fault if isinstance(error, DamagedDatabaseError) else cause_of(error, path)
 
 
 def check_format(path: str) -> None:
@@ -280,36 +270,28 @@ def check_format(path: str) -> None:
 class BulkTable:
     """A table of a new database, with the methods of ``backend.Table`` that packages use to fill theirs."""
 
-    __slots__ = ("_writer", "name")
-
     def __init__(self, writer: BulkWriter, name: bytes) -> None:
         self._writer = writer
         self.name: Final = name
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the value of a key, None without one."""
         return self._writer.get(self.name, key)
 
     def put(self, key: bytes, value: bytes, is_adjacent: bool = False) -> None:
-        """Set the value of a key, which must have 1 to 511 bytes."""
         self._writer.put(self.name, key, value)
 
     def delete(self, key: bytes) -> bool:
-        """Remove a key; return False if it did not exist."""
         return self._writer.delete(self.name, key)
 
     def iterate(self, start: bytes = b"", end: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the records of [start, end) in order. Do not change the table meanwhile."""
-        for key, value in self._writer.records(self.name, start):
-            if end is not None and key >= end:
-                return
-            yield key, value
+        return takewhile(
+            lambda record: end is None or record[0] < end, self._writer.records(self.name, start)
+        )
 
 
 def _for_one_commit(
     first: tuple[bytes, bytes], others: Iterator[tuple[bytes, bytes]]
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield ``first``, and as many of the others as one commit may have."""
     left = _BULK_COMMIT_BYTES
     for record in chain([first], islice(others, BULK_COMMIT_RECORDS - 1)):
         yield record
@@ -326,8 +308,7 @@ class BulkWriter:
         path: the file to create; it must not exist.
         expected_bytes: the approximate final size; the file may become four times as large.
 
-    Raises:
-        BackendError: the file cannot be created.
+    Raises BackendError.
     """
 
     def __init__(self, path: str, expected_bytes: int) -> None:
@@ -346,16 +327,11 @@ class BulkWriter:
         self._synced_bytes = 0
 
     def table(self, name: bytes) -> BulkTable:
-        """Return a table; create it if it does not exist."""
         self._records(name)
         return BulkTable(self, name)
 
     def append(self, table: bytes, records: Iterable[tuple[bytes, bytes]]) -> int:
-        """Write records, sorted by key, into an empty table; return their number.
-
-        Raises:
-            BackendError: the disk failed, or LMDB cannot hold a key.
-        """
+        """Write records, sorted by key, into an empty table; return their number. Raises BackendError."""
         target = self._records(table)
         source = target.sealed(records)
         total = 0
@@ -384,26 +360,19 @@ class BulkWriter:
             self._syncing.result()
 
     def get(self, table: bytes, key: bytes) -> bytes | None:
-        """Return the value of a key, None without one."""
         return self._records(table).get(self._txn, key)
 
     def put(self, table: bytes, key: bytes, value: bytes) -> None:
-        """Set the value of a key.
-
-        Raises:
-            BackendError: the disk failed, or LMDB cannot hold a key.
-        """
+        """Set the value of a key. Raises BackendError."""
         try:
             self._records(table).put(self._txn, key, value)
         except lmdb.Error as error:
             raise self._failed(error) from error
 
     def delete(self, table: bytes, key: bytes) -> bool:
-        """Remove a key; return False if it did not exist."""
         return self._records(table).delete(self._txn, key)
 
     def records(self, table: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Yield the records of a table from a key on."""
         return self._records(table).iterate(self._txn, start)
 
     def finish(self) -> None:
@@ -425,7 +394,6 @@ class BulkWriter:
         self._env.close()
 
     def abandon(self) -> None:
-        """Close the unfinished file."""
         self._thread.shutdown()
         self._txn.abort()
         self._env.close()

@@ -54,10 +54,8 @@ def check_structure(
     keeps it open: LMDB then reuses no page of that commit or of a later one.
 
     Args:
-        path: the database.
         tables: check only these and the table of tables, for a reader that needs no others.
         as_synced: check the last synced commit instead, to which a start returns (``sync_record.py``).
-        may_map: see ``PageFile``.
 
     Raises:
         DamagedDatabaseError: LMDB must not read the file.
@@ -212,7 +210,6 @@ class Walk:
             self.found[number] = 1
 
     def check_all_pages_found(self) -> None:
-        """Check that no page is left, after all trees and the free list were read."""
         missing = self._meta.last_page + 1 - META_PAGES - self.found.count(1) - len(self._unwritten)
         if missing:
             raise PageError(f"{missing} of its pages are neither in use nor free")

@@ -80,10 +80,6 @@ def _marker_bytes(main: int) -> bytes:
     return etcd_key(pack_revision(main, 0))
 
 
-def _stopped_clock() -> float:
-    return 0.0
-
-
 @final
 class Compactions:
     """The compactions of a store: how far they have come, which are pending, and what they wait for.
@@ -129,8 +125,7 @@ class Compactions:
     def load(self) -> None:
         """Continue from the markers in the database. Holds and pins stay, because their owners end them.
 
-        Raises:
-            BackendError: a marker is damaged.
+        Raises BackendError.
         """
         self._pending.clear()
         self.hashes.clear()
@@ -161,7 +156,6 @@ class Compactions:
 
     @property
     def is_pending(self) -> bool:
-        """Whether a compaction is waiting or running."""
         return bool(self._pending)
 
     def step(self, budget_seconds: float, clock: Callable[[], float], *, batch: int = 0) -> bool:
@@ -171,9 +165,7 @@ class Compactions:
 
         It commits after changing many pages. It makes no progress during a defragmentation, or while a
         reader or a HashKV job pins a revision below the compaction's, or after it has met a damaged record.
-
-        Raises:
-            BackendError: the disk failed.
+        Raises BackendError.
         """
         if self._store.must_wait():
             return False
@@ -201,12 +193,11 @@ class Compactions:
 
     def finish(self) -> None:
         """Run all pending compactions to the end, however long that takes (for tools)."""
-        while not self.step(1.0, _stopped_clock):
+        while not self.step(1.0, lambda: 0.0):
             self.check_can_finish()
             assert not self._holds, "a defragmentation is running"
 
     def check_can_finish(self) -> None:
-        """Raise DamagedDatabaseError if the pending compactions will never end."""
         if self.fault:
             raise DamagedDatabaseError(self._store.backend.path, self.fault)
 
@@ -223,7 +214,6 @@ class Compactions:
         self.pins[revision] = self.pins.get(revision, 0) + 1
 
     def unpin(self, revision: int) -> None:
-        """Allow compactions to remove what only this reader needed."""
         self.pins[revision] -= 1
         if not self.pins[revision]:
             del self.pins[revision]
@@ -233,29 +223,12 @@ class Compactions:
         self._holds += 1
 
     def release(self) -> None:
-        """Let compactions continue if nothing else holds them."""
         self._holds -= 1
 
 
 @final
 class Compaction:
     """One compaction, at ``revision``. Call ``step`` until it returns True."""
-
-    __slots__ = (
-        "_bound",
-        "_buckets",
-        "_doomed",
-        "_found",
-        "_hasher",
-        "_pass",
-        "_recent",
-        "_scanned",
-        "_store",
-        "_touched",
-        "_verified",
-        "previous",
-        "revision",
-    )
 
     def __init__(self, store: Store, revision: int, previous: int | None) -> None:
         """``previous`` is the revision of the last compaction, or None if that was not complete."""
@@ -279,7 +252,6 @@ class Compaction:
         self._touched = 0
 
     def backlog(self) -> Iterator[bytes]:
-        """Yield the revisions that were removed from the index and are still in the tree."""
         for group in self._verified:
             yield from _records(group[0])
         yield from self._doomed
@@ -406,7 +378,6 @@ class Compaction:
             del bucket[:size]
 
     def _delete(self) -> None:
-        """Delete some of the lowest revisions found."""
         if failpoint.enabled:
             failpoint.hit("backend_before_compact_slice")
         backend = self._store.backend

@@ -37,13 +37,12 @@ class ReplacedError(Exception):
 
 @final
 class DatabaseCopy:
-    """The new file. All methods run on one thread; ``Defragmentation.complete`` may follow on another."""
+    """The new file. Suspend its backend before another thread continues with it."""
 
     def __init__(self, path: str, like: Backend, last_revision: bytes) -> None:
         """Open the copy, and remove the records after ``last_revision``, which may be incomplete.
 
-        Raises:
-            BackendError: the file cannot be opened.
+        Raises BackendError.
         """
         self.backend: Final = like.open_aside(path)
         table = self.backend.table(KEY_TABLE)
@@ -52,11 +51,7 @@ class DatabaseCopy:
                 table.delete(key)
 
     def write(self, changes: Sequence[Change]) -> None:
-        """Write changes, and commit them if they would fill the memory.
-
-        Raises:
-            BackendError: the disk failed or is full.
-        """
+        """Write changes, and commit them if they would fill the memory. Raises BackendError."""
         for name, key, value in changes:
             table = self.backend.table(name)
             if value is None:
@@ -70,21 +65,12 @@ class DatabaseCopy:
         """Make the changes durable. Raises BackendError if the disk fails or is full."""
         self.backend.commit()
 
-    def suspend(self) -> None:
-        """Release the file, so that another thread can continue. Nothing may be written and not committed."""
-        self.backend.suspend()
-
-    def resume(self) -> None:
-        """Continue on the calling thread."""
-        self.backend.resume()
-
 
 @final
 class Defragmentation:
     """The store's side. Create it right after a commit, and call ``close`` at the end in any case."""
 
     def __init__(self, store: Store) -> None:
-        """Begin to record changes."""
         last_revision = store.backend.keys.last_key(store.backend.txn)
         store.compactions.hold()
         self._store: Final = store
@@ -95,7 +81,6 @@ class Defragmentation:
         self.last_revision: bytes = last_revision
         """The last revision in the key table that ``take`` has returned, or that is in the file anyway."""
         self._records = store.backend.count_records()
-        """The number of records up to ``last_revision``."""
 
     @property
     def waiting(self) -> int:
@@ -103,17 +88,13 @@ class Defragmentation:
         return len(self._changed) + self._store.backend.count_records() - self._records
 
     def check_not_replaced(self) -> None:
-        """Raise ReplacedError if a snapshot has been installed."""
         if self._store.generation != self._generation:
             raise ReplacedError
 
     def take(self) -> list[Change]:
         """Return some of the changes that are not yet in the copy, fewer if their values are large.
 
-        Call it between two log entries.
-
-        Raises:
-            ReplacedError: a snapshot has been installed.
+        Call it between two log entries. Raises ReplacedError.
         """
         assert self._is_open, "no compaction has run, and all changes were recorded"
         self.check_not_replaced()
@@ -144,12 +125,12 @@ class Defragmentation:
             ReplacedError: a snapshot has been installed.
             OSError: the member's directory was deleted, and the copy with it.
         """
-        copy.resume()
+        copy.backend.resume()
         copy.write(taken)
         while changes := self.take():
             copy.write(changes)
         copy.commit()
-        copy.suspend()
+        copy.backend.suspend()
         self._store.backend.check_copy(copy.backend)
         os.stat(copy.backend.path)  # a failure of ``replace`` would end the member, and close its last copy
 

@@ -30,8 +30,6 @@ class PreparedStore:
     ``store`` is suspended: only its revision and the fields read by ``Store.install`` may be used.
     """
 
-    __slots__ = ("path", "store")
-
     def __init__(self, path: str, store: Store) -> None:
         self.path: Final = path
         self.store: Final = store
@@ -68,11 +66,7 @@ def put_in_place(path: str, backend: Backend) -> None:
 
 
 def prepare(open_aside: Callable[[str], Store], path: str) -> PreparedStore:
-    """Open a database and load its index; may run on any thread.
-
-    Raises:
-        BackendError: the file cannot be opened or contradicts itself.
-    """
+    """Open a database and load its index; may run on any thread. Raises BackendError."""
     try:
         store = open_aside(path)
     except (ValueError, IndexError) as error:
