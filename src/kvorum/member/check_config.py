@@ -208,7 +208,7 @@ def _check_certificates(config: Config, log: Logger) -> None:
         config = replace(config, peer_auto_tls=False, listen_peer_urls=())
     if config.auto_tls and config.client_tls.empty:
         _check_self_signed("client", config.client_tls, config.client_ports)
-        generated = replace(config.client_tls, cert_file="generated", self_signed=True)
+        generated = config.client_tls._replace(cert_file="generated", self_signed=True)
         refuse_unused_certificate(generated, config.client_ports, config.listen_metrics_urls)
         config = replace(
             config, auto_tls=False, listen_client_urls=(), listen_client_http_urls=(), listen_metrics_urls=()

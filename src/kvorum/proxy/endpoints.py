@@ -7,7 +7,7 @@ accepts all of them. Source of behaviour: etcd ``server/etcdmain/util.go``, ``cl
 
 import asyncio
 import os
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -76,7 +76,7 @@ async def _validated(
     """Return the endpoints with a valid certificate for the domain, and the errors of the others."""
     valid, problems = [], []
     try:
-        tls = ClientTls.load(replace(TlsInfo(), trusted_ca_file=discovery.ca_file), log)
+        tls = ClientTls.load(TlsInfo(trusted_ca_file=discovery.ca_file), log)
     except TlsError as error:
         raise EndpointError(str(error)) from None
     for one in found:

@@ -4,7 +4,6 @@ Source of behaviour: etcd ``server/etcdmain/etcd.go`` (startProxy), ``grpc_proxy
 """
 
 from collections.abc import Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -28,8 +27,8 @@ def member_tls(config: Config, log: Logger) -> tuple[ClientTls, ClientTls]:
     clients = config.client_tls
     if clients.empty:  # older etcd proxies used one certificate for both
         clients = peers
-    clients = replace(clients, self_signed=config.auto_tls)
-    peers = replace(peers, self_signed=config.peer_auto_tls)
+    clients = clients._replace(self_signed=config.auto_tls)
+    peers = peers._replace(self_signed=config.peer_auto_tls)
     return ClientTls.load(clients, log), ClientTls.load(peers, log)
 
 

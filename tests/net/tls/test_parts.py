@@ -5,7 +5,6 @@ import base64
 import contextlib
 import ssl
 import subprocess
-from dataclasses import replace
 from pathlib import Path
 
 import dns.resolver
@@ -268,7 +267,7 @@ def test_an_empty_authority_file_is_accepted_only_if_nothing_is_verified(tmp_pat
     info = TlsInfo(str(pair.cert), str(pair.key), trusted_ca_file=str(tmp_path / "empty"))
     with pytest.raises(TlsError, match="empty: the file is empty"):
         client_context(info)
-    assert client_context(replace(info, self_signed=True)).cert_store_stats()["x509"] == 0
+    assert client_context(info._replace(self_signed=True)).cert_store_stats()["x509"] == 0
     with pytest.raises(TlsError, match="x509: malformed certificate"):
         server_context(TlsInfo(str(pair.cert), str(pair.key), trusted_ca_file=str(tmp_path / "broken")))
 

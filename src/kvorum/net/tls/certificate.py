@@ -2,17 +2,14 @@
 
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final, final
+from typing import final
 
 lazy from cryptography import x509
 
 from kvorum.base.golang import quote
 from kvorum.net.tls import hosts
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiry_of_parsed
-from kvorum.net.tls.parsing import load_certificate
-
-CACHED_CERTIFICATES: Final = 64
-"""Parsed certificates that are kept, because a client's connections all show the same. No verdict is kept."""
+from kvorum.net.tls.parsing import CACHED_CERTIFICATES, load_certificate
 
 
 @final

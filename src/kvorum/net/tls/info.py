@@ -1,14 +1,13 @@
 """The TLS options of one port. Names and texts are those of etcd's ``transport.TLSInfo``."""
 
-from dataclasses import dataclass
+from typing import NamedTuple
 
 
 class TlsError(Exception):
     """Certificates, keys or options cannot be used. The text is one line, in etcd's words if it has them."""
 
 
-@dataclass(frozen=True)
-class TlsInfo:
+class TlsInfo(NamedTuple):
     """etcd's ``TLSInfo``: the files and rules of a port, for serving it and for connecting to it."""
 
     cert_file: str = ""

@@ -11,6 +11,8 @@ lazy from cryptography import x509
 
 from kvorum.net.tls.der import strict_copy
 
+CACHED_CERTIFICATES: Final = 64
+"""Parsed certificates that are kept, because a client's connections all show the same. No verdict is kept."""
 _THIS_PACKAGE: Final = re.compile(r"kvorum\.net\.tls\.")
 
 

@@ -12,7 +12,6 @@ import ipaddress
 import os
 import ssl
 from collections.abc import Sequence
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
@@ -52,8 +51,7 @@ def self_signed(info: TlsInfo, directory: Path, hosts: Sequence[str], years: int
         except OSError as error:
             log.warn("cannot cert file", path=cert_path, error=error)
             raise TlsError(f"open {error.filename}: {(error.strerror or str(error)).lower()}") from error
-    return replace(
-        info,
+    return info._replace(
         cert_file=cert_path,
         key_file=key_path,
         client_cert_file=cert_path,

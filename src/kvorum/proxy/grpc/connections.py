@@ -2,7 +2,6 @@
 
 import ssl
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Final, final
 
 from kvorum.base.duration import Duration
@@ -101,7 +100,7 @@ def pool_to_self(address: str, tls: ServerTls | None) -> MemberPool | None:
     context = None
     if tls is not None:
         info = tls.info
-        context = client_context(replace(info, trusted_ca_file=info.trusted_ca_file or info.cert_file), "h2")
+        context = client_context(info._replace(trusted_ca_file=info.trusted_ca_file or info.cert_file), "h2")
     return MemberPool([itself], ConnectionOptions(context))
 
 

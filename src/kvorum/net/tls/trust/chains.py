@@ -17,7 +17,7 @@ from cryptography.x509.oid import CertificatePoliciesOID, ExtendedKeyUsageOID, E
 
 from kvorum.base.golang import quote
 from kvorum.net.tls import hosts
-from kvorum.net.tls.certificate import CACHED_CERTIFICATES
+from kvorum.net.tls.parsing import CACHED_CERTIFICATES
 from kvorum.net.tls.trust import name_constraints
 from kvorum.net.tls.trust.chain_link import EXPIRED, LONGEST_RSA_BITS, ChainLink
 
