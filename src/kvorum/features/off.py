@@ -33,27 +33,20 @@ RATE_LIMITED: Final = Metric(
 
 def install(host: Host) -> None:
     if not host.config.audit_log:
-        _audit(host)
+        host.ports.grpc.unary(OWN_SERVICES + "Audit/Search", _search_audit_log)
+        host.metrics.bind(LOST_AUDIT_LINES, lambda: 0)
     if not host.config.has_maintenance:
-        _maintenance(host)
+        serve_note(host.ports.peer_http, host.node, lambda: 0, stays_learner=host.config.stays_learner)
+        actions = ("defragment", "disarm_nospace", "promote_learner", "remove_member", "take_leadership")
+        _bind_zeros(host, MAINTENANCE_ACTIONS, *actions)
+        _bind_zeros(host, MAINTENANCE_FAILURES, *actions)
     if not host.config.rate_limits:
         _bind_zeros(host, RATE_LIMITED, "user", "certificate", "address")
 
 
-def _audit(host: Host) -> None:
-    def search(call: UnaryCall, body: bytes) -> None:
-        parse_small(AuditSearchRequest, body)
-        call.reply(AuditSearchResponse(enabled=False).SerializeToString())
-
-    host.ports.grpc.unary(OWN_SERVICES + "Audit/Search", search)
-    host.metrics.bind(LOST_AUDIT_LINES, lambda: 0)
-
-
-def _maintenance(host: Host) -> None:
-    serve_note(host.ports.peer_http, host.node, lambda: 0, stays_learner=host.config.stays_learner)
-    actions = ("defragment", "disarm_nospace", "promote_learner", "remove_member", "take_leadership")
-    _bind_zeros(host, MAINTENANCE_ACTIONS, *actions)
-    _bind_zeros(host, MAINTENANCE_FAILURES, *actions)
+def _search_audit_log(call: UnaryCall, body: bytes) -> None:
+    parse_small(AuditSearchRequest, body)
+    call.reply(AuditSearchResponse(enabled=False).SerializeToString())
 
 
 def _bind_zeros(host: Host, metric: Metric, *labels: str) -> None:

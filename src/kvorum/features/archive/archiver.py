@@ -512,7 +512,7 @@ class Archiver:
         self._log.info("archived a full snapshot", revision=position.revision, size_bytes=size)
         if not await self._run_in_thread(partial(listings.shows_snapshot, self._store, files.name, snapshot)):
             cause = f"{files.url} does not list the snapshot that this member has just uploaded"
-            self._reports.missing_snapshot(cause, self._node.timers.time())
+            self._reports.report_loss("archive-missing", cause, self._node.timers.time())
             raise ArchiveError(cause)
 
     async def _record_hash(self, files: TimelineFiles) -> None:
@@ -546,7 +546,7 @@ class Archiver:
             if damage is not None:
                 present = await self._run_in_thread(partial(files.names, names.SNAPSHOTS))
                 if kept.name in present:  # otherwise it has expired
-                    self._reports.damage(damage, self._node.timers.time())
+                    self._reports.report_loss("archive-damage", damage, self._node.timers.time())
                 self.planner.found_damaged(kept)
                 return
         if count := await self._run_in_thread(partial(snapshots.remove_before, files, kept)):

@@ -52,9 +52,8 @@ class Archive:
         except ArchiveError as error:
             raise FlagError(f"--archive-url: {error}") from None
         try:
-            self._recipients: Final = (
-                Recipients(config.archive_recipient) if config.archive_recipient else None
-            )
+            keys = config.archive_recipient
+            self._recipients: Final = Recipients(keys) if keys else None
         except ArchiveError as error:
             raise FlagError(f"--archive-recipient: {error}") from None
         if cluster_of(self._store.url.rpartition("/")[2]) is not None:

@@ -81,7 +81,6 @@ class TimelineFiles:
         return public_keys
 
     def recipients_of(self, name: str) -> tuple[str, ...]:
-        """Return the public keys for which a file is encrypted."""
         return self._fetch(name)[0]
 
     def _fetch(self, name: str) -> tuple[tuple[str, ...], bytes]:

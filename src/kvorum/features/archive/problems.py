@@ -117,10 +117,6 @@ class FailureReports:
         if cause or "archive-missing" not in self._ends:
             self._problems.update("archive-missing", cause)
 
-    def missing_snapshot(self, cause: str, now: float) -> None:
-        """Report that a listing lacks the snapshot that the member has just uploaded."""
-        self._report_loss("archive-missing", cause, now)
-
     def note(self, path: Path, error: Exception | None) -> None:
         """Report that one of the member's own files cannot be written, or that it has been."""
         if error is None:
@@ -133,18 +129,15 @@ class FailureReports:
     def gap(self, after: Position, now: float) -> None:
         cause = f"no member has kept the changes after {after}"
         line = "the archive has a gap: no member has kept the entries"
-        self._report_loss("archive-gap", cause, now, line, after=str(after))
+        self.report_loss("archive-gap", cause, now, line, after=str(after))
 
     def new_timeline(self, former: str, now: float) -> None:
         """Report that the member could not continue the timeline that it had written to."""
         reason = "is gone, or does not end with this cluster's entries"
         line = f"began a new timeline: the last one {reason}"
-        self._report_loss("archive-history", f"{former} {reason}", now, line)
+        self.report_loss("archive-history", f"{former} {reason}", now, line)
 
-    def damage(self, cause: object, now: float) -> None:
-        """Report that a snapshot that the member was about to rely on is damaged."""
-        self._report_loss("archive-damage", cause, now)
-
-    def _report_loss(self, kind: str, cause: object, now: float, line: str = "", **fields: str) -> None:
+    def report_loss(self, kind: str, cause: object, now: float, line: str = "", **fields: str) -> None:
+        """Report what cannot be undone, such as a snapshot that is missing or damaged, for a while."""
         self._ends[kind] = now + _LOSS_SECONDS
         self._problems.report(kind, cause, None, wait=None, line=line, **fields)

@@ -72,7 +72,6 @@ class Retention:
         return kept if has_older or kept != self._oldest_kept else None
 
     def next_expiry(self, now: float) -> float:
-        """Return when the next snapshot expires."""
         return min((expiry for _, expiry in self._expiries if expiry > now), default=inf)
 
     def removed_before(self, kept: FullSnapshot) -> None:

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import IO, Final, NamedTuple
 
-from kvorum.features.archive import limits, names
+from kvorum.features.archive import names
 from kvorum.features.archive.errors import ArchiveError, DamagedError, StoreUnavailableError
 from kvorum.features.archive.files import TimelineFiles
 from kvorum.features.archive.names import FullSnapshot
@@ -41,7 +41,7 @@ async def upload(
     exported: ExportedSnapshot,
     snapshot: FullSnapshot,
     run_in_thread: RunInThread,
-    block_bytes: int = limits.ARCHIVE_FILE_BYTES,
+    block_bytes: int,
 ) -> int:
     """Write a snapshot, one block at a time. Returns the size of its files. Raises ArchiveError."""
     assert not exported.is_direct, "a restore reads only bbolt files"

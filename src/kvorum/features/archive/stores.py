@@ -149,8 +149,6 @@ class FolderStore:
             return [entry.name for entry in _entries(self.root) if entry.is_dir()]
 
     def names(self, folder: str, start: str) -> list[str]:
-        """Return the files below a folder, by their names within it, if these sort after ``start``."""
-
         def below(prefix: str) -> Iterator[str]:
             for entry in _entries(f"{self.root}/{folder}/{prefix}"):
                 name = prefix + entry.name
@@ -270,7 +268,6 @@ class ObjectStore:
             return list(self._store.list_with_delimiter()["common_prefixes"])
 
     def names(self, folder: str, start: str) -> list[str]:
-        """Return the files below a folder, by their names within it, if these sort after ``start``."""
         # SeaweedFS skips a folder whose name equals start-after. rclone lists in the order of the uploads,
         # and ignores start-after unless it is the name of a file. So the request has a bound that names
         # neither, and that serves only to shorten the response.
@@ -281,7 +278,7 @@ class ObjectStore:
         return sorted(name for name in listed if name > start)
 
     def delete(self, names: Sequence[str]) -> None:
-        """Delete files, also if they do not exist. A versioned bucket keeps them as noncurrent versions."""
+        """Delete files. A versioned bucket keeps them as noncurrent versions."""
         with self._errors("s3:DeleteObject"):
             if names:
                 self._store.delete(list(names))
@@ -343,7 +340,6 @@ class RetryingStore:
         return self._retry(self._store.folders)
 
     def names(self, folder: str, start: str) -> list[str]:
-        """Return the files below a folder, by their names within it, if these sort after ``start``."""
         return self._retry(partial(self._store.names, folder, start))
 
     def delete(self, names: Sequence[str]) -> None:

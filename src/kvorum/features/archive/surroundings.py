@@ -16,8 +16,7 @@ from kvorum.storage.wal.disk import OsDisk
 class RunInThread(Protocol):
     """Runs a blocking call without holding the event loop."""
 
-    def __call__[T](self, call: Callable[[], T], /) -> Awaitable[T]:
-        """Return the call's result, or raise its error."""
+    def __call__[T](self, call: Callable[[], T], /) -> Awaitable[T]: ...
 
 
 async def run_in_thread[T](call: Callable[[], T]) -> T:

@@ -7,10 +7,11 @@ no coordination: they choose nearly the same revision, and one that lags chooses
 import asyncio
 import math
 from collections.abc import Callable
-from functools import partial
+from contextlib import suppress
 from typing import Final, final
 
 from kvorum import errors
+from kvorum.api.v3.service import apply_request
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import HASH_POLL_SECONDS, NEAR_QUOTA_START_SHARE, NOSPACE_FREE_SHARE
 from kvorum.features.compaction import limits
@@ -19,14 +20,12 @@ from kvorum.features.compaction.prefixes import largest_prefix
 from kvorum.features.compaction.problems import KINDS
 from kvorum.features.compaction.waiting import WaitingWrites
 from kvorum.proto.rpc_pb2 import CompactionRequest
-from kvorum.runtime.callbacks import settle
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import Tasks, checkpoint
 from kvorum.runtime.timers import pause, until_next_period
 from kvorum.server.node import Node
 from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NOSPACE
-from kvorum.state.apply.applier import Result
 from kvorum.storage.mvcc.file_format import printable
 from kvorum.telemetry.logging import Logger
 
@@ -169,11 +168,9 @@ class QuotaCompactor:
 
     async def _compact(self, revision: int, used: int) -> None:
         proposer, store = self._node.proposer, self._node.store
-        applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         body = CompactionRequest(revision=revision).SerializeToString()
-        proposer.propose(request_numbers.COMPACTION, body, partial(settle, applied), None, proposer.root())
-        error = (await applied).error
-        if error is None:
+        with suppress(errors.ERR_COMPACTED):
+            await apply_request(proposer, request_numbers.COMPACTION, body, proposer.root())
             self._log.info(
                 "compacted the history because the quota is near",
                 revision=revision,
@@ -182,8 +179,6 @@ class QuotaCompactor:
                 quota_used_bytes=used,
                 quota_size_bytes=self._quota_bytes,
             )
-        elif not isinstance(error, errors.ERR_COMPACTED):
-            raise error
 
     def _note_live(self, live: int) -> None:
         """Act on the size of the data that no compaction can free."""

@@ -12,7 +12,7 @@ Source: etcd ``server/etcdserver/api/v3compactor``.
 from collections import deque
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum import errors
 from kvorum.base.duration import HOUR, Duration
@@ -28,22 +28,6 @@ from kvorum.telemetry.problems import Problems
 
 _CHECKS_IN_INTERVAL: Final = 10
 """How often revisions are recorded between two periodic compactions."""
-
-
-class CompactionRule(Protocol):
-    """Selects the revision to compact at."""
-
-    name: str
-    seconds: float
-    """Time between two calls of ``choose``."""
-    fields: Mapping[str, object]
-    """The retention, for log lines."""
-
-    def choose(self, current: int, now: float) -> int:
-        """Return the revision to compact at, or 0 if nothing is due."""
-
-    def compacted(self, now: float) -> None:
-        """Record that a compaction has succeeded."""
 
 
 @final
@@ -67,7 +51,6 @@ class Periodic:
         return oldest if now >= self._due else 0
 
     def compacted(self, now: float) -> None:
-        """Begin the next interval."""
         self._due = now + self._interval_seconds
 
 
@@ -83,7 +66,6 @@ class ByRevision:
         self.fields: Mapping[str, object] = {"revision-compaction-retention": count}
 
     def choose(self, current: int, now: float) -> int:
-        """Return the revision before the last ``count`` ones."""
         return max(0, current - self._count)
 
     def compacted(self, now: float) -> None:
@@ -94,7 +76,8 @@ class ByRevision:
 class AutoCompaction:
     """Compacts the store by a rule while this member leads.
 
-    The other members apply the rule as well, so that a new leader can continue at once.
+    The other members apply the rule as well, so that a new leader can continue at once. The rule's ``choose``
+    is called once in its ``seconds``, and returns the revision to compact at, or 0 if nothing is due.
     """
 
     def __init__(
@@ -102,7 +85,7 @@ class AutoCompaction:
         position: MemberPosition,
         revision: Callable[[], int],
         propose_as_leader: ProposeAsLeader,
-        rule: CompactionRule,
+        rule: Periodic | ByRevision,
         timers: Timers,
         log: Logger,
         problems: Problems,

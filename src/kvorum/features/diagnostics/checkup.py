@@ -8,8 +8,6 @@ from typing import Final, Protocol, final
 
 from kvorum import __version__
 from kvorum.advice.messages import encodable, problem_messages
-from kvorum.api.gate import OWN_SERVICES
-from kvorum.api.v3.service import Methods
 from kvorum.base.limits import RECENT_ELECTION_SECONDS
 from kvorum.base.urls import Url, is_loopback
 from kvorum.features.diagnostics.failed_work import FailedWorkReporter
@@ -70,10 +68,7 @@ class CheckupService:
         self._started: Final = host.node.timers.time()
         self._instance: Final = secrets.randbits(64) or 1
 
-    def install(self, methods: Methods) -> None:
-        methods.stream(OWN_SERVICES + "Checkup/Vitals", self._vitals, "server_stream")
-
-    async def _vitals(self, call: StreamCall) -> None:
+    async def vitals(self, call: StreamCall) -> None:
         await call.read()  # the request has no fields
         await self._sources.expiry.reload()
         response, config, users = self._numbers(), self._config, self._gate.users

@@ -8,18 +8,16 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import Final, final
 
+from kvorum.advice.messages import encodable
 from kvorum.base.limits import MAX_CONCURRENT_STREAMS
 from kvorum.errors import DATA_LOSS, ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.features.diagnostics.outcomes import LIMIT, WorkFailure, WorkOutcomes, client_text, waiting_since
-from kvorum.net.connection_limit import ConnectionLimit
+from kvorum.features.host import Host
 from kvorum.net.grpc.connection import GrpcCall
-from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.tls.identity import CERTIFICATE_NAME
 from kvorum.proto.checkup_pb2 import FailedWork
 from kvorum.runtime.tasks import checkpoint, lanes
-from kvorum.server.position import MemberPosition
-from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.stream import WatchStream
 from kvorum.telemetry.closed_connections import CLOSED
 from kvorum.telemetry.work_kinds import CONNECTIONS, IDLE_CONNECTIONS, STREAMS, WATCHES
@@ -43,24 +41,16 @@ _EXCUSED_LEADERS: Final = 5
 class FailedWorkReporter:
     """The report of one member. Call ``next_second`` once a second."""
 
-    def __init__(
-        self,
-        outcomes: WorkOutcomes,
-        grpc: GrpcServer,
-        limit: ConnectionLimit,
-        hub: WatchHub,
-        position: MemberPosition,
-        clock: Callable[[], float],
-    ) -> None:
+    def __init__(self, host: Host, outcomes: WorkOutcomes) -> None:
         self._outcomes: Final = outcomes
-        self._grpc: Final = grpc
-        self._limit: Final = limit
-        self._hub: Final = hub
-        self._position: Final = position
-        self._clock: Final = clock
+        self._grpc: Final = host.ports.grpc
+        self._limit: Final = host.ports.connection_limit
+        self._hub: Final = host.node.watch_hub
+        self._position: Final = host.node.position
+        self._clock: Final = host.node.timers.time
         self._closed: Final = dict(CLOSED)
         self._has_refused_watches = False
-        hub.on_failed = self._watch_failed
+        self._hub.on_failed = self._watch_failed
 
     def next_second(self) -> None:
         """Complete the counts of the second that has ended."""
@@ -154,7 +144,7 @@ class FailedWorkReporter:
         async for client, count in _in_steps(self._holdings(work.kind)):
             held[client] += count
         for client, count in (+held).most_common(1):
-            work.holder, work.held, work.held_by_all = _encodable(client), count, held.total()
+            work.holder, work.held, work.held_by_all = encodable(client), count, held.total()
 
     def _holdings(self, kind: str) -> Iterator[tuple[str, int]]:
         """Yield clients with their open watches, connections or calls, which may change meanwhile."""
@@ -191,8 +181,4 @@ def _commonest(failures: Counter[WorkFailure], text_of: Callable[[WorkFailure], 
     texts: Counter[str] = Counter()
     for failure, count in failures.items():
         texts[text_of(failure)] += count
-    return _encodable(max(filter(None, texts), key=texts.__getitem__, default=""))
-
-
-def _encodable(text: str) -> str:
-    return text.encode(errors="replace").decode()
+    return encodable(max(filter(None, texts), key=texts.__getitem__, default=""))

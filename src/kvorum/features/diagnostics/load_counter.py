@@ -93,7 +93,6 @@ class LoadCounter(Interceptor):
         return key, caller.address[:most]
 
     def for_route(self, path: str) -> Interceptor | None:
-        """Count the routes of the v2 API."""
         return self if path.startswith(V2) else None
 
     def begin(self, call: CallRecord, message: bytes) -> bool:
@@ -121,7 +120,6 @@ class LoadCounter(Interceptor):
         return True
 
     def received(self, call: CallRecord, message: bytes, weight: int) -> None:
-        """Count a request on a stream."""
         assert isinstance(call, StreamCall)
         prefix = prefix_of_request(call.method, message)
         if weight:

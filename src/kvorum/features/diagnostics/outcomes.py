@@ -92,7 +92,6 @@ class WorkOutcomes(Interceptor):
         return self if _name_of(path) in KIND_OF_METHOD and not path.startswith("/grpc.") else None
 
     def for_route(self, path: str) -> Interceptor | None:
-        """Choose the keys of the v2 API."""
         return self if path.startswith(V2_KEYS) else None
 
     def begin(self, call: CallRecord, message: bytes) -> bool:
@@ -145,7 +144,6 @@ class WorkOutcomes(Interceptor):
         second.failures[failure] += 1
 
     def kind_of(self, call: CallRecord) -> str:
-        """Return the kind of work that a call belongs to."""
         if isinstance(call, HttpRequest):
             return "v2 reads" if call.method in ("GET", "HEAD") else "v2 writes"
         assert isinstance(call, GrpcCall)

@@ -2,15 +2,15 @@
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from dataclasses import dataclass
-from typing import Final, final
+from functools import partial
+from typing import Final
 
-from kvorum.api.gate import OWN_SERVICES, SIZES, TIMING, Gate
-from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.service import Methods, parse
+from kvorum.api.gate import OWN_SERVICES, SIZES, TIMING
+from kvorum.api.v3.service import parse
 from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_LARGE
 from kvorum.features.diagnostics.slow_calls import SlowCalls
+from kvorum.features.host import Host
 from kvorum.net.grpc.small_requests import parse_small
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
@@ -20,86 +20,55 @@ from kvorum.proto.versions_pb2 import LastChangeRequest, LastChangeResponse
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.tasks import checkpoint
 from kvorum.runtime.timers import pause
-from kvorum.server.clocks.revision_clock import RevisionClock
 from kvorum.server.reads.reader import Reader
 lazy from kvorum.storage.mvcc.maintenance.sizes import SizeWalk
 
 _LONGEST_VARINT: Final = 10
 
 
-@final
-class TimingService:
-    """The slow requests of a member, and the times of its revisions.
-
-    Slow requests name keys and clients, so only root may list them.
-    """
-
-    def __init__(self, slow: SlowCalls, revisions: RevisionClock) -> None:
-        self._slow: Final = slow
-        self._revisions: Final = revisions
-
-    def install(self, methods: Methods) -> None:
-        methods.unary(TIMING + "Slow", lambda call, _: call.reply(self._slow.response()))
-        methods.unary(TIMING + "RevisionTimes", self._revision_times)
-
-    def _revision_times(self, call: UnaryCall, body: bytes) -> None:
-        if len(body) > (_LONGEST_VARINT + 1) * limits.TIMED_REVISIONS:
-            raise ERR_REQUEST_TOO_LARGE
-        revisions = parse(timing_pb2.RevisionTimesRequest, body).revisions
-        if len(revisions) > limits.TIMED_REVISIONS:
-            raise ERR_REQUEST_TOO_LARGE
-        response = timing_pb2.RevisionTimesResponse()
-        for earliest_ms, latest_ms in map(self._revisions.span_of, revisions):
-            response.spans.add(earliest_ms=earliest_ms, latest_ms=latest_ms)
-        call.reply(response.SerializeToString())
+def install(host: Host, slow: SlowCalls) -> None:
+    """Register the handlers. Slow requests name keys and clients, so only root may list them."""
+    grpc = host.ports.grpc
+    grpc.unary(TIMING + "Slow", lambda call, _: call.reply(slow.response()))
+    grpc.unary(TIMING + "RevisionTimes", partial(_revision_times, host))
+    grpc.unary(OWN_SERVICES + "Versions/LastChange", partial(_last_change, host))
+    grpc.stream(SIZES, partial(_sizes, host), "server_stream")
 
 
-@final
-@dataclass(kw_only=True, eq=False)
-class SpaceService:
-    """The sizes of keys and of their history. The client adds them up, so a call keeps only its position."""
-
-    gate: Gate
-    reader: Reader
-    streams: LongLivedStreams
-
-    def install(self, methods: Methods) -> None:
-        methods.stream(SIZES, self._sizes, "server_stream")
-
-    async def _sizes(self, call: StreamCall) -> None:
-        with self.streams.track(call):
-            request = parse(SizesRequest, await call.read() or b"")
-            key, end = request.key or b"\0", request.range_end
-            self.gate.check_range(call, key, end)
-            with call.keeping(len(key) + len(end)):
-                async with aclosing(_walk(self.reader, key, end, call.connection)) as steps:
-                    async for step in steps:
-                        self.gate.check_range(call, key, end)  # the user may have lost the permission
-                        call.queue_pieces([step.SerializeToString()])
-                        del step  # the client may never read on
-                        await call.caught_up()
+def _revision_times(host: Host, call: UnaryCall, body: bytes) -> None:
+    if len(body) > (_LONGEST_VARINT + 1) * limits.TIMED_REVISIONS:
+        raise ERR_REQUEST_TOO_LARGE
+    revisions = parse(timing_pb2.RevisionTimesRequest, body).revisions
+    if len(revisions) > limits.TIMED_REVISIONS:
+        raise ERR_REQUEST_TOO_LARGE
+    response = timing_pb2.RevisionTimesResponse()
+    for earliest_ms, latest_ms in map(host.revision_clock.span_of, revisions):
+        response.spans.add(earliest_ms=earliest_ms, latest_ms=latest_ms)
+    call.reply(response.SerializeToString())
 
 
-@final
-@dataclass(kw_only=True, eq=False)
-class VersionsService:
-    """The last change of a key, found with one search in the index.
+def _last_change(host: Host, call: UnaryCall, body: bytes) -> None:
+    """Search the index once. With etcd's API, a client must try each revision to find a deletion."""
+    request = parse_small(LastChangeRequest, body)
+    if host.v3.gate.users.enabled:
+        host.v3.gate.check_range(call, request.key, b"")
+    revision = host.node.reader.view().unchanged_since(request.key, request.revision)
+    call.reply(LastChangeResponse(revision=revision).SerializeToString())
 
-    With etcd's API, a client must try each revision to find a deletion.
-    """
 
-    gate: Gate
-    reader: Reader
-
-    def install(self, methods: Methods) -> None:
-        methods.unary(OWN_SERVICES + "Versions/LastChange", self._last_change)
-
-    def _last_change(self, call: UnaryCall, body: bytes) -> None:
-        request = parse_small(LastChangeRequest, body)
-        if self.gate.users.enabled:
-            self.gate.check_range(call, request.key, b"")
-        revision = self.reader.view().unchanged_since(request.key, request.revision)
-        call.reply(LastChangeResponse(revision=revision).SerializeToString())
+async def _sizes(host: Host, call: StreamCall) -> None:
+    """Send the sizes of keys and their history. The client adds them up, so a call keeps only a position."""
+    with host.v3.streams.track(call):
+        request = parse(SizesRequest, await call.read() or b"")
+        key, end = request.key or b"\0", request.range_end
+        host.v3.gate.check_range(call, key, end)
+        with call.keeping(len(key) + len(end)):
+            async with aclosing(_walk(host.node.reader, key, end, call.connection)) as steps:
+                async for step in steps:
+                    host.v3.gate.check_range(call, key, end)  # the user may have lost the permission
+                    call.queue_pieces([step.SerializeToString()])
+                    del step  # the client may never read on
+                    await call.caught_up()
 
 
 async def _walk(reader: Reader, key: bytes, range_end: bytes, owner: object) -> AsyncGenerator[SizesResponse]:

@@ -14,29 +14,21 @@ from http import HTTPStatus
 from math import inf
 from typing import Final, NamedTuple, final
 
-from kvorum.api.caller import Callers
 from kvorum.api.v3.interceptors.call_contents import first_keys
-from kvorum.api.v3.kv_requests import KvRequests
 from kvorum.base.duration import SECOND, Duration
 from kvorum.base.golang import quote
 from kvorum.base.utc import time_text
 from kvorum.errors import CODE_NAMES, OK
 from kvorum.features.diagnostics import limits, steps
 from kvorum.features.diagnostics.steps import APPLY, CONSENSUS, QUEUE, SENDING, STEPS
+from kvorum.features.host import Host
 from kvorum.net.calls import CallRecord, Interceptor
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.http1.types import HttpRequest
-from kvorum.net.metering import Meter
 from kvorum.proto.timing_pb2 import SlowCall, SlowResponse
-from kvorum.runtime.timers import Timers
 from kvorum.server.observe.request_text import LOGGED_KEY_BYTES
-from kvorum.server.observe.timeline import Timeline
-from kvorum.server.position import MemberPosition
-from kvorum.server.proposals import Proposals
-from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.state.apply.operations import RangeOp, TxnOp
 from kvorum.storage.v2.paths import PREFIX as V2_KEYS
-from kvorum.telemetry.logging import Logger
 
 _OPERATIONS: Final = {
     "Range": "range",
@@ -69,33 +61,21 @@ class _Unread(NamedTuple):
 
 @final
 class SlowCalls(Interceptor):
-    """Keeps and logs the calls that take longer than ``threshold_seconds``, from ``start`` to ``stop``."""
+    """Keeps and logs the calls that take longer than ``--warning-*`` allows, from ``start`` to ``stop``."""
 
-    def __init__(
-        self,
-        *,
-        meter: Meter,
-        callers: Callers,
-        requests: KvRequests,
-        timeline: Timeline,
-        proposals: Proposals,
-        reads: LinearizableReads,
-        position: MemberPosition,
-        timers: Timers,
-        log: Logger,
-        threshold_seconds: float,
-        heartbeat_seconds: float,
-    ) -> None:
-        self._requests: Final = requests
-        self._meter: Final = meter
-        self._timeline: Final = timeline
-        self._proposals: Final = proposals
-        self._reads: Final = reads
-        self._position: Final = position
-        self._timers: Final = timers
-        self._callers: Final = callers
-        self._log: Final = log
-        self._threshold_seconds: Final = threshold_seconds
+    def __init__(self, host: Host) -> None:
+        node, config = host.node, host.config
+        threshold = min(config.warning_apply_duration, config.warning_unary_request_duration)
+        self._requests: Final = host.calls.requests
+        self._meter: Final = host.calls.meter
+        self._timeline: Final = node.ready.timeline
+        self._proposals: Final = node.proposer.proposals
+        self._reads: Final = node.reader.linearizable
+        self._position: Final = node.position
+        self._timers: Final = node.timers
+        self._callers: Final = host.calls.callers
+        self._log: Final = host.log
+        self._threshold_seconds: Final = threshold.seconds
         self._kept: Final[deque[bytes]] = deque(maxlen=limits.SLOW_CALLS)
         self._unread: list[_Unread] = []
         self._total = 0
@@ -104,17 +84,15 @@ class SlowCalls(Interceptor):
         self._slowest_in_second = 0.0
         self._due = inf
         """When the next tick is expected."""
-        self._period_seconds: Final = threshold_seconds / 4
-        self._heartbeat_seconds: Final = heartbeat_seconds
+        self._period_seconds: Final = self._threshold_seconds / 4
+        self._heartbeat_seconds: Final = node.options.heartbeat_seconds
         self._has_timer = False
         self._stopped = False
 
     def for_method(self, path: str, is_stream: bool) -> Interceptor | None:
-        """Choose the methods that have steps."""
         return self if path.rpartition("/")[2] in _OPERATIONS else None
 
     def for_route(self, path: str) -> Interceptor | None:
-        """Choose the keys of the v2 API."""
         return self if path.startswith(V2_KEYS) else None
 
     def start(self) -> None:

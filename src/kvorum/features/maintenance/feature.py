@@ -18,6 +18,26 @@ from kvorum.runtime.tasks import Tasks
 from kvorum.server.maintenance.notes import PeerNotes, serve_note
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problem_kinds import RETRIES, Kind
+
+_LEADER_RETRIES: Final = "The leader retries by itself. Check the voters."
+
+KINDS: Final = {
+    "defragment": Kind(
+        "Automatic defragmentation fails",
+        f"It needs free disk space for a copy of the data. {RETRIES}",
+    ),
+    "disarm-nospace": Kind(
+        "The member cannot disarm its NOSPACE alarm",
+        "It retries by itself, or run kvorumctl doctor for the steps.",
+    ),
+    "promote-learner": Kind("The automatic promotion of a learner fails", _LEADER_RETRIES),
+    "remove-member": Kind("The automatic removal of an unreachable member fails", _LEADER_RETRIES),
+    "take-leadership": Kind(
+        "The member with the higher --leader-priority cannot take the leadership",
+        "It retries by itself. Check its disk, and its network to the other members.",
+    ),
+}
 
 
 def install(host: Host) -> AutomaticMaintenance:
@@ -38,6 +58,7 @@ class AutomaticMaintenance:
         self._config: Final = config
         self._node: Final = node
         self._log: Final = log
+        node.problems.add_kinds(KINDS)
         peers = PeerNotes(transport.client, node.options.election_seconds)
         self.defragment: Final = Defragment(node, peers, log)
         self.disarm: Final = DisarmNoSpace(node, peers, log)

@@ -43,19 +43,14 @@ class TakeLeadership(MaintenanceTask):
     @property
     def claim(self) -> int:
         """The priority that this member tells the others: 0 while it should not lead."""
-        return (
-            self.priority
-            if (self._position.is_leader or self._is_fit) and not self._has_alarm(self._id)
-            else 0
-        )
+        may_lead = (self._position.is_leader or self._is_fit) and not self._has_alarm(self._id)
+        return self.priority if may_lead else 0
 
     async def _check(self) -> None:
         node = self._node
-        of_leader = (
-            await self._note_of_leader()
-            if not self._position.is_leader and await self._is_healthy()
-            else None
-        )
+        is_healthy_follower = not self._position.is_leader and await self._is_healthy()
+        leader = node.cluster.member(self._position.leader) if is_healthy_follower else None
+        of_leader = None if leader is None else await self._peers.of(leader)
         self._is_fit = self._position.is_leader or of_leader is not None
         is_same_term, self._term = self._term == self._raft.term, self._raft.term
         is_due = self._is_steady(of_leader is not None and is_same_term)
@@ -75,20 +70,14 @@ class TakeLeadership(MaintenanceTask):
     def _is_needed(self) -> bool:
         return self._asked_in_term == self._raft.term and not self._position.is_leader
 
-    async def _note_of_leader(self) -> Note | None:
-        leader = self._node.cluster.member(self._position.leader)
-        return None if leader is None else await self._peers.of(leader)
-
     async def _is_healthy(self) -> bool:
         node = self._node
         if not self._position.integrity.may_keep_leading:
             return False
         if node.cluster.is_learner or self._has_alarm(self._id) or node.timers.time() < self._unfit_until:
             return False
-        is_disk_slow = (
-            node.stalls.stalled_seconds() >= node.options.election_seconds * limits.MAINTENANCE_LAG_SHARE
-        )
-        return not is_disk_slow and await self._is_caught_up()
+        lag_seconds = node.options.election_seconds * limits.MAINTENANCE_LAG_SHARE
+        return node.stalls.stalled_seconds() < lag_seconds and await self._is_caught_up()
 
     def _may_ask(self, of_leader: Note, others: Sequence[Note]) -> bool:
         now = self._node.timers.time()

@@ -37,16 +37,10 @@ class PromoteLearners(MaintenanceTask):
     async def _check(self) -> None:
         node = self._node
         committed, self._committed = self._committed, self._position.committed_index
-        learners = [
-            member for member in node.cluster.listed() if member.is_learner and self._position.is_leader
-        ]
+        learners = [one for one in node.cluster.listed() if one.is_learner and self._position.is_leader]
         ready = [learner.id for learner in learners if await self._is_ready(learner, committed)]
         self._good_checks = {member_id: self._good_checks.get(member_id, 0) + 1 for member_id in ready}
-        due = [
-            member_id
-            for member_id in ready
-            if self._good_checks[member_id] > limits.MAINTENANCE_STEADY_CHECKS
-        ]
+        due = [one for one in ready if self._good_checks[one] > limits.MAINTENANCE_STEADY_CHECKS]
         if due:
             member_id = due[-1]  # it has answered last
             seconds = (self._good_checks.pop(member_id) - 1) * node.options.election_seconds

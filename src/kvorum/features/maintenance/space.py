@@ -4,20 +4,17 @@ The two actions are independent. The quota counts no free pages, so a compaction
 alarm, also on a disk that has no room for a defragmentation.
 """
 
-import asyncio
 import math
 import os
-from functools import partial
 from typing import final
 
+from kvorum.api.v3.service import apply_request
 from kvorum.base.limits import NOSPACE_FREE_SHARE
 from kvorum.features.maintenance import limits
 from kvorum.features.maintenance.task import MaintenanceTask
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
-from kvorum.runtime.callbacks import settle
 from kvorum.state import request_numbers
 from kvorum.state.apply.alarms import NOSPACE
-from kvorum.state.apply.applier import Result
 from kvorum.storage.snapshot.room import room_for_copy
 
 
@@ -36,7 +33,8 @@ class Defragment(MaintenanceTask):
 
     async def _check(self) -> None:
         node = self._node
-        is_due = self._is_worthwhile() and self._has_room()
+        must_wait = node.timers.time() < self._rests_until or node.background_jobs.defragmenter.is_running
+        is_due = not must_wait and self._is_needed() and self._has_room()
         place = sum(member_id < self._id for member_id in node.cluster.members) if is_due else 0
         if not self._is_steady(is_due, 1 + place):
             return
@@ -55,12 +53,6 @@ class Defragment(MaintenanceTask):
 
     def _free_bytes(self) -> int:
         return max(0, self._node.quota.file_bytes - self._node.quota.in_use_bytes)
-
-    def _is_worthwhile(self) -> bool:
-        node = self._node
-        if node.timers.time() < self._rests_until or node.background_jobs.defragmenter.is_running:
-            return False
-        return self._is_needed()
 
     def _is_needed(self) -> bool:
         quota = self._node.quota
@@ -92,9 +84,7 @@ class DisarmNoSpace(MaintenanceTask):
 
     async def _check(self) -> None:
         node = self._node
-        is_raised = self._has_alarm(self._id, NOSPACE) and (
-            self.ends_manual_alarms or node.quota.was_exceeded
-        )
+        is_raised = self._is_needed() and (self.ends_manual_alarms or node.quota.was_exceeded)
         if is_raised and self._disarmed_at > -math.inf:
             is_back = node.timers.time() - self._disarmed_at < limits.NOSPACE_RETURN_SECONDS
             self._factor = min(2 * self._factor, limits.NOSPACE_MAX_WAIT_FACTOR) if is_back else 1
@@ -106,11 +96,7 @@ class DisarmNoSpace(MaintenanceTask):
             memberID=self._id,
             alarm=AlarmType.NOSPACE,
         )
-        applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        node.proposer.propose(request_numbers.ALARM, request.SerializeToString(), partial(settle, applied))
-        if (error := (await applied).error) is not None:
-            self._failed(error.message)
-            return
+        await apply_request(node.proposer, request_numbers.ALARM, request.SerializeToString(), b"")
         self._disarmed_at = node.timers.time()
         self._done(
             "disarmed the NOSPACE alarm",

@@ -6,7 +6,6 @@ from typing import ClassVar, Final
 from kvorum.base import limits
 from kvorum.errors import EtcdError
 from kvorum.features.maintenance.limits import MAINTENANCE_LAG_SHARE
-from kvorum.features.maintenance.problems import KINDS
 from kvorum.runtime.timers import next_period
 from kvorum.server.maintenance.notes import PeerNotes
 from kvorum.server.node import Node
@@ -24,7 +23,6 @@ class MaintenanceTask(ABC):
         self._id: Final = node.position.member_id
         self._peers: Final = peers
         self._log: Final = log
-        node.problems.add_kinds(KINDS)
         self._kind: Final = self.action.replace("_", "-")
         self.done_total = self.failed_total = 0
         self._steady_checks = 0

@@ -39,7 +39,6 @@ from kvorum.state import request_numbers
 from kvorum.storage.mvcc.maintenance.hash import HashKvJob, HashKvResult
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger, hex_id
-from kvorum.telemetry.problems import Problems
 
 _NO_HASH: Final = {
     FUTURE_REVISION: "cannot fetch hash from slow remote peer",
@@ -68,12 +67,10 @@ def find_corrupt(hashes: Mapping[int, int], members: Collection[int]) -> list[in
 @final
 class CorruptionChecks:
     def __init__(self, node: Node, client: PeerRequests, log: Logger, *, timeout_seconds: float) -> None:
+        self._node: Final = node
         self._position: Final = node.position
         self._cluster: Final = node.cluster
         self._store: Final = node.store
-        self._background_jobs: Final = node.background_jobs
-        self._propose: Final = node.proposer.propose
-        self._linearizable_read: Final = node.reader.linearizable_read
         self._timers: Final = node.timers
         self._client: Final = client
         self._log: Final = log
@@ -83,18 +80,16 @@ class CorruptionChecks:
         self._checked_revision = 0
         """The last compaction whose hash was equal on all members."""
 
-    async def run_periodically(self, interval: Duration, problems: Problems) -> None:
+    async def run_periodically(self, interval: Duration) -> None:
         """Call ``check_now`` at each interval while this member leads, until cancelled."""
         self._log.info("enabled corruption checking", self._local, interval=interval)
-        await self._run(interval, self.check_now, problems, "corruption-check")
+        await self._run(interval, self.check_now, "corruption-check")
 
-    async def run_after_compactions(self, interval: Duration, problems: Problems) -> None:
+    async def run_after_compactions(self, interval: Duration) -> None:
         """Call ``check_compactions`` at each interval while this member leads, until cancelled."""
-        await self._run(interval, self.check_compactions, problems, "compaction-hash-check")
+        await self._run(interval, self.check_compactions, "compaction-hash-check")
 
-    async def _run(
-        self, interval: Duration, check: Callable[[], Awaitable[list[NoHash]]], problems: Problems, kind: str
-    ) -> None:
+    async def _run(self, interval: Duration, check: Callable[[], Awaitable[list[NoHash]]], kind: str) -> None:
         failures = 0
         while True:
             await pause(self._timers, interval.seconds)
@@ -105,10 +100,10 @@ class CorruptionChecks:
                 self._log.warn("failed to check hash KV", error=error)
                 cause = error.message
             failures = failures + 1 if cause else 0
-            problems.update(kind, cause if failures >= _LASTING_FAILURES else "")
+            self._node.problems.update(kind, cause if failures >= _LASTING_FAILURES else "")
 
     async def _hash(self) -> HashKvResult:
-        return await self._background_jobs.hashes.hash_kv(0)
+        return await self._node.background_jobs.hashes.hash_kv(0)
 
     def _by_member(self, own: HashKvResult, peers: Sequence[PeerHash]) -> dict[int, int]:
         return {self._position.member_id: own.hash} | {peer.member.id: peer.hash for peer in peers}
@@ -122,7 +117,7 @@ class CorruptionChecks:
         alarm = AlarmRequest(
             action=AlarmRequest.AlarmAction.ACTIVATE, memberID=member_id, alarm=AlarmType.CORRUPT
         )
-        self._propose(request_numbers.ALARM, alarm.SerializeToString(), lambda _result: None)
+        self._node.proposer.propose(request_numbers.ALARM, alarm.SerializeToString(), lambda _result: None)
 
     # --- before the start -----------------------------------------------------------------------------------
 
@@ -180,7 +175,7 @@ class CorruptionChecks:
         log = self._log
         own, asked = await self._hash_everywhere()
         answers = [peer for peer in asked if isinstance(peer, PeerHash)]
-        await self._linearizable_read()
+        await self._node.reader.linearizable_read()
         # This member has now applied everything that the others had applied when they answered.
         corrupt = [peer.member.id for peer in answers if self._is_ahead(peer)]
         if (self._store.revision, self._store.compact_revision) == (own.hash_revision, own.compact_revision):
@@ -234,7 +229,7 @@ class CorruptionChecks:
             for _ in range(ATTEMPTS - 1):
                 if not any(self._has_compacted_since(own, peer) for peer in asked):
                     break
-                own = await self._background_jobs.hashes.run(hash_at_once)
+                own = await self._node.background_jobs.hashes.run(hash_at_once)
                 asked = await requests.responses()
         reason = "a compaction has come between the hashes at each attempt"
         return own, [

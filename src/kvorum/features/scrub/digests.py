@@ -54,8 +54,7 @@ class NoDigestError(Exception):
 def parse_digest(fields: dict[str, Any]) -> Digest:
     """Read another member's digest, and ignore the fields of later releases. Raises ValueError."""
     try:
-        numbers = (int(fields[name]) for name in Digest._fields[1:5])
-        index, revision, compacted, auth = numbers
+        index, revision, compacted, auth = (int(fields[name]) for name in Digest._fields[1:5])
         keys = None if fields["keys"] is None else int(fields["keys"])
         tables = {name: (int(version), str(value)) for name, (version, value) in fields["tables"].items()}
         return Digest(str(fields["member"]), index, revision, compacted, auth, keys, tables)

@@ -37,12 +37,10 @@ def install(host: Host, wal: Wal) -> Scrubber:
     host.ports.grpc.stream(SCRUB, partial(_run, scrubber, config.name, host.v3), "server_stream")
     host.services.add("scrubber", start=scrubber.start, stop=scrubber.stop)
     if config.corrupt_check_time > 0:
-        check = partial(_corruption_checks(host).run_periodically, config.corrupt_check_time, node.problems)
+        check = partial(_corruption_checks(host).run_periodically, config.corrupt_check_time)
         host.services.add_task("corruption check", check)
     if config.features.is_enabled("CompactHashCheck"):
-        check = partial(
-            _corruption_checks(host).run_after_compactions, config.compact_hash_check_time, node.problems
-        )
+        check = partial(_corruption_checks(host).run_after_compactions, config.compact_hash_check_time)
         host.services.add_task("check of compaction hashes", check)
     return scrubber
 

@@ -35,8 +35,6 @@ _DISK_BYTES_PER_SECOND: Final = 1e9
 @final
 @dataclass
 class Findings:
-    """The faults, and how much was read."""
-
     faults: list[str] = field(default_factory=list)
     log_files: int = 0
     records: int = 0

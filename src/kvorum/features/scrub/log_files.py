@@ -34,8 +34,6 @@ class LogFiles(NamedTuple):
 
 
 class LogResult(NamedTuple):
-    """The paths of the files that were read, and the faults."""
-
     paths: list[str]
     faults: list[str]
 

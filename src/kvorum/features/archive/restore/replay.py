@@ -32,8 +32,7 @@ _READ_AHEAD: Final = 8
 
 
 class StepProgress(Protocol):
-    def add(self, amount: int = 1) -> None:
-        """Count what was done."""
+    def add(self, amount: int = 1) -> None: ...
 
 
 type BeginStep = Callable[[str, int, Callable[[int], str]], AbstractContextManager[StepProgress]]

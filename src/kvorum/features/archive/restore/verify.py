@@ -11,8 +11,6 @@ from kvorum.features.archive.restore.replay import BeginStep, read_ahead
 
 
 class Verified(NamedTuple):
-    """What reading a timeline has shown."""
-
     problems: list[str]
     """A sentence for each damaged or missing file."""
     intact: ArchivedTimeline
@@ -51,9 +49,7 @@ def verify(timeline: ArchivedTimeline, step: BeginStep) -> Verified:
             except DamagedError as error:
                 problems.setdefault(owner, str(error))
             progress.add()
-    left = (
-        set(files.names()) if problems else set(timeline.listed)
-    )  # the cluster may have removed expired files
+    left = set(files.names() if problems else timeline.listed)  # the cluster may have removed expired files
     intact = ArchivedTimeline(
         files, [name for name in timeline.listed if name in left and name not in problems]
     )
