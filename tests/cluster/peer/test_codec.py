@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from kvorum.base import limits
 from kvorum.cluster.peer.codec import (
-    Encoder,
+    MSGAPP_HEARTBEAT,
     EntryFrames,
     MessageDecoder,
     MessageEncoder,
@@ -17,12 +17,13 @@ from kvorum.cluster.peer.codec import (
     StreamError,
     frame,
     is_link_heartbeat,
-    link_heartbeat,
+    status_heartbeat,
 )
-from kvorum.raft.types import MSG_APP, ConfState, Entry, Message, Snapshot, SnapshotMetadata
+from kvorum.raft.types import MSG_APP, MSG_HEARTBEAT, ConfState, Entry, Message, Snapshot, SnapshotMetadata
 from tests.raft.entries import encode_entry
 
 LOCAL, REMOTE = 0xB, 0xA
+HEARTBEAT = status_heartbeat(False, b"")
 
 numbers = st.integers(0, 2**64 - 1)
 small = st.integers(0, 300)
@@ -92,8 +93,8 @@ def decode(decoder: MessageDecoder | MsgAppDecoder, pieces: Iterable[bytes]) -> 
 @given(st.lists(messages, max_size=6), cuts())
 def test_messages_survive_a_round_trip(said: list[Message], cut: Callable[[bytes], Iterable[bytes]]) -> None:
     encoder = MessageEncoder()
-    whole = encoder.heartbeat + encoder.encode(said) + encoder.heartbeat
-    assert whole == b"".join(map(frame, [link_heartbeat(), *said, link_heartbeat()]))
+    whole = HEARTBEAT + encoder.encode(said) + HEARTBEAT
+    assert whole == b"".join(map(frame, [Message(MSG_HEARTBEAT), *said, Message(MSG_HEARTBEAT)]))
     assert decode(MessageDecoder(), cut(whole)) == said
 
 
@@ -102,13 +103,13 @@ def test_appends_survive_a_round_trip(
     said: list[Message], split: int, cut: Callable[[bytes], Iterable[bytes]]
 ) -> None:
     encoder = MsgAppEncoder(EntryFrames())
-    whole = encoder.encode(said[:split]) + encoder.heartbeat + encoder.encode(said[split:])
+    whole = encoder.encode(said[:split]) + MSGAPP_HEARTBEAT + encoder.encode(said[split:])
     assert decode(MsgAppDecoder(LOCAL, REMOTE), cut(whole)) == said
 
 
 @given(replication(), st.data())
 def test_a_cut_stream_yields_its_complete_messages(said: list[Message], more: st.DataObject) -> None:
-    encoder: Encoder
+    encoder: MessageEncoder | MsgAppEncoder
     for encoder, decoder in (
         (MsgAppEncoder(EntryFrames()), MsgAppDecoder(LOCAL, REMOTE)),
         (MessageEncoder(), MessageDecoder()),
@@ -138,7 +139,7 @@ def test_the_bytes_of_a_msgapp_stream() -> None:
     second = Message(MSG_APP, to=LOCAL, from_=REMOTE, term=3, log_term=3, index=7, entries=[entry], commit=6)
     body = encode_entry(entry)
     encoder = MsgAppEncoder(EntryFrames())
-    assert encoder.heartbeat == b"\x00"
+    assert MSGAPP_HEARTBEAT == b"\x00"
     assert encoder.encode([first]) == b"\x02" + frame(first)
     parts = (b"\x01", (1).to_bytes(8, "big"), len(body).to_bytes(8, "big"), body, (6).to_bytes(8, "big"))
     assert encoder.encode([second]) == b"".join(parts)
@@ -221,6 +222,6 @@ def test_entries_that_do_not_follow(indexes: list[int]) -> None:
 
 
 def test_a_stream_heartbeat_is_not_a_raft_heartbeat() -> None:
-    assert is_link_heartbeat(link_heartbeat())
-    assert not is_link_heartbeat(Message(link_heartbeat().type, to=1, from_=2))
-    assert MessageDecoder().feed(MessageEncoder().heartbeat) == []
+    assert is_link_heartbeat(Message(MSG_HEARTBEAT))
+    assert not is_link_heartbeat(Message(MSG_HEARTBEAT, to=1, from_=2))
+    assert MessageDecoder().feed(HEARTBEAT) == []

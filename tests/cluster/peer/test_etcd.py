@@ -17,6 +17,7 @@ from kvorum.cluster.peer.codec import (
     MessageEncoder,
     MsgAppDecoder,
     MsgAppEncoder,
+    status_heartbeat,
 )
 from kvorum.cluster.request_ids import cluster_id, member_id
 from kvorum.raft.types import (
@@ -156,7 +157,7 @@ def _compare_with_captured(other: Other, tap: Tap) -> None:
     said = MessageDecoder().feed(message_bytes)
     encoder = MessageEncoder()
     assert {MSG_PRE_VOTE, MSG_VOTE} <= {message.type for message in said}
-    assert encoder.encode(said) == message_bytes.replace(encoder.heartbeat, b"")
+    assert encoder.encode(said) == message_bytes.replace(status_heartbeat(False, b""), b"")
     decoder = MsgAppDecoder(other.local.member_id, other.peer)
     appended = [
         message for n in range(len(msgapp_bytes)) for message in decoder.feed(msgapp_bytes[n : n + 1])

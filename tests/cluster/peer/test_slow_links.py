@@ -3,6 +3,7 @@
 import pytest
 
 from kvorum.base import limits
+from kvorum.cluster.peer.codec import MSGAPP_HEARTBEAT
 from tests.cluster.peer.fake_member import FakeMember
 from tests.cluster.peer.test_transport import A, B, Run, append, run, vote
 from tests.support.ports import free_port
@@ -40,7 +41,7 @@ def test_a_slow_stream_stays_open_while_bytes_arrive(run: Run, monkeypatch: pyte
                 a.transport.send([append(index, 1, 100_000)])
             for _ in range(5):
                 await stream.chunk()
-                writer.send_heartbeat()
+                writer.send_heartbeat(MSGAPP_HEARTBEAT)
                 assert writer.is_connected
 
     run(talk())

@@ -328,7 +328,7 @@ def test_a_removed_peer_is_disconnected(run: Run) -> None:
         async with pair() as (a, b):
             a.transport.remove_peer(B)
             a.removed.add(B)
-            assert a.transport.peers == ()
+            assert a.transport.peer(B) is None
             a.transport.remove_peer(B)  # again
             await b.until(lambda: b.removal_reports > 0)  # its requests for streams get 410
             assert a.logged("rejected stream from remote peer because it was removed")

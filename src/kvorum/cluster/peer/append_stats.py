@@ -72,20 +72,13 @@ class FollowerStats:
         self._sum += took * messages
         self._squares += took * took * messages
 
-    @property
-    def average(self) -> float:
-        return self._sum / self.sent if self.sent else 0.0
-
-    @property
-    def deviation(self) -> float:
-        """The standard deviation of all messages."""
-        return math.sqrt(max(self._squares / self.sent - self.average**2, 0.0)) if self.sent else 0.0
-
     def json(self) -> str:
         """Return the object of ``/v2/stats/leader``."""
+        average = self._sum / self.sent if self.sent else 0.0
+        deviation = math.sqrt(max(self._squares / self.sent - average**2, 0.0)) if self.sent else 0.0
         return (
-            f'{{"latency":{{"current":{_number(self.current)},"average":{_number(self.average)},'
-            f'"standardDeviation":{_number(self.deviation)},"minimum":{_number(self.minimum)},'
+            f'{{"latency":{{"current":{_number(self.current)},"average":{_number(average)},'
+            f'"standardDeviation":{_number(deviation)},"minimum":{_number(self.minimum)},'
             f'"maximum":{_number(self.maximum)}}},'
             f'"counts":{{"fail":{self.failed},"success":{self.sent}}}}}'
         )

@@ -13,13 +13,14 @@ follow from the previous one. The first byte of each piece is its kind:
 So both sides keep ``(term, index)``: the term of the last complete message, and the index of the last entry
 sent.
 
-Encoders return the bytes of a batch of messages. Decoders take any number of bytes, return the complete
-messages, and keep the rest. They do not allocate memory for a length before its bytes arrive. Source of
-behaviour: etcd ``rafthttp/msgappv2_codec.go``, ``rafthttp/msg_codec.go``.
+Encoders return the bytes of a batch of messages. A heartbeat may be sent between any two messages.
+Decoders take any number of bytes, return the complete messages, and keep the rest. They do not allocate
+memory for a length before its bytes arrive. Source of behaviour: etcd ``rafthttp/msgappv2_codec.go``,
+``rafthttp/msg_codec.go``.
 """
 
 from collections.abc import Sequence
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.raft.codec import (
@@ -32,6 +33,7 @@ from kvorum.raft.codec import (
 )
 from kvorum.raft.types import MSG_APP, MSG_HEARTBEAT, NONE, Entry, Message
 
+MSGAPP_HEARTBEAT: Final = b"\x00"
 _HEARTBEAT: Final = 0
 _ENTRIES: Final = 1
 _MESSAGE: Final = 2
@@ -57,11 +59,6 @@ def _unpack(data: bytes, at: int) -> int:
     return high << 32 | data[at + 4] << 24 | data[at + 5] << 16 | data[at + 6] << 8 | data[at + 7]
 
 
-def link_heartbeat() -> Message:
-    """Return the message that stands for the stream's heartbeat. It has no sender, unlike those of Raft."""
-    return Message(MSG_HEARTBEAT)
-
-
 def status_heartbeat(is_terminating: bool, link_report: bytes) -> bytes:
     """Return the heartbeat of a ``message`` stream, with what ``/stopz`` needs to know of its sender.
 
@@ -72,29 +69,13 @@ def status_heartbeat(is_terminating: bool, link_report: bytes) -> bytes:
 
 
 def is_link_heartbeat(message: Message) -> bool:
-    """Return whether a message is the stream's heartbeat and not one of Raft's."""
+    """Return whether a message is the stream's heartbeat, which has no sender, unlike those of Raft."""
     return message.type == MSG_HEARTBEAT and message.from_ == NONE and message.to == NONE
-
-
-class Encoder(Protocol):
-    """Encodes messages for a stream, in order."""
-
-    @property
-    def heartbeat(self) -> bytes:
-        """The bytes of the stream's heartbeat, which may be sent between any two messages."""
-
-    def encode(self, messages: Sequence[Message]) -> bytes:
-        """Return the bytes of these messages."""
 
 
 @final
 class MessageEncoder:
     """Encodes a ``message`` stream, which carries every kind of message."""
-
-    __slots__ = ("heartbeat",)
-
-    def __init__(self) -> None:
-        self.heartbeat: Final = frame(link_heartbeat())
 
     def encode(self, messages: Sequence[Message]) -> bytes:
         if len(messages) == 1:
@@ -154,10 +135,9 @@ class EntryFrames:
 class MsgAppEncoder:
     """Encodes a ``msgapp`` stream. ``(_term, _index)`` is the receiver's current position."""
 
-    __slots__ = ("_frames", "_index", "_term", "heartbeat")
+    __slots__ = ("_frames", "_index", "_term")
 
     def __init__(self, frames: EntryFrames) -> None:
-        self.heartbeat: Final = b"\x00"
         self._frames: Final = frames
         self._term = 0
         self._index = 0
@@ -183,8 +163,6 @@ class MsgAppEncoder:
 
 @final
 class _Held:
-    """Buffers bytes until enough of them have arrived."""
-
     __slots__ = ("_need", "_pieces", "_size")
 
     def __init__(self) -> None:
@@ -241,7 +219,7 @@ class MessageDecoder:
                 need = 8 + size
                 break
             at += 8 + size
-            message = _message(data[at - size : at])
+            message = decoded(data[at - size : at])
             if is_link_heartbeat(message):
                 self.is_terminating = message.reject
                 self.link_report = message.context
@@ -251,7 +229,7 @@ class MessageDecoder:
         return messages
 
 
-def _message(data: bytes) -> Message:
+def decoded(data: bytes) -> Message:
     try:
         return decode_message(data)
     except CodecError as error:
@@ -271,7 +249,7 @@ class MsgAppDecoder:
     the limit applies to the whole message.
     """
 
-    __slots__ = ("_awaited", "_commit_at", "_entries", "_held", "_index", "_limit", "_local", "_remote",
+    __slots__ = ("_awaited", "_entries", "_held", "_index", "_limit", "_local", "_remote",
                  "_size", "_term")  # fmt: skip
 
     def __init__(self, local: int, remote: int, limit_bytes: int = limits.PEER_MESSAGE_BYTES) -> None:
@@ -374,7 +352,7 @@ class MsgAppDecoder:
         return at + 8, 0
 
     def _whole(self, body: bytes) -> Message:
-        message = _message(body)
+        message = decoded(body)
         self._term = message.term
         entries = message.entries
         self._index = entries[-1].index if entries else message.index

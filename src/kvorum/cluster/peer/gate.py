@@ -15,8 +15,6 @@ _MAX_RUNS: Final = 256
 
 @final
 class PeerGate:
-    """The gate of one run of a member."""
-
     def __init__(self) -> None:
         self.run = 0
         """The number by which the other members' gates know this run, or 0 before its checks."""
@@ -37,7 +35,6 @@ class PeerGate:
         return parse_id(request.header("x-server-from") or "") not in self.ignored
 
     def admits_run(self, run: int) -> bool:
-        """Return whether a run of another member has been admitted."""
         return run in self._admitted
 
     def judge_run(self, run: int, *, is_admitted: bool) -> None:

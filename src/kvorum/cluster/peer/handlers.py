@@ -8,19 +8,15 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from functools import partial
-from typing import Any, Final, Protocol, final
+from typing import Any, Final, final
 
 from kvorum import ETCD_VERSION
 from kvorum.base import limits
 from kvorum.base.duration import Duration
 from kvorum.base.golang import human_bytes
 from kvorum.cluster.peer import headers
-from kvorum.cluster.peer.codec import StreamError
-from kvorum.cluster.peer.gate import PeerGate
-from kvorum.cluster.peer.headers import MemberIdentity
-from kvorum.cluster.peer.interfaces import LocalMember
-from kvorum.cluster.peer.metrics import PeerMetrics
-from kvorum.cluster.peer.peer import LOCAL_TYPES, MESSAGE_PATH, MSGAPP_PATH, Peer, refusal
+from kvorum.cluster.peer.codec import StreamError, decoded
+from kvorum.cluster.peer.peer import LOCAL_TYPES, MESSAGE_PATH, MSGAPP_PATH, refusal
 from kvorum.cluster.peer.pipeline import RAFT_PATH
 from kvorum.cluster.peer.probing import PROBING_PATH, health
 from kvorum.cluster.peer.snapshots import DIRECT_PATH, SNAPSHOT_PATH
@@ -29,10 +25,10 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.raft.codec import CodecError, decode_addresses, decode_message
 from kvorum.raft.types import MESSAGE_NAMES, MSG_SNAP, Message
-from kvorum.runtime.tasks import Tasks
 from kvorum.storage.snapshot.record_stream import DIRECT_FORM
 from kvorum.telemetry.closed_connections import Refusals
-from kvorum.telemetry.logging import Logger, hex_id
+from kvorum.telemetry.logging import hex_id
+lazy from kvorum.cluster.peer.transport import PeerTransport
 
 PEER_SNAPSHOT_UPLOADS: Final = 4
 """Uploads received at once. The leader sends one; one from a former leader may still be running (etcd: no
@@ -43,7 +39,7 @@ PEER_SNAPSHOT_SILENCE_SECONDS: Final = 1.0
 _STREAM_HEAD: Final = (
     "HTTP/1.1 200 OK\r\n"
     "X-Etcd-Cluster-Id: {cluster}\r\n"
-    "X-Server-Version: {version}\r\n"
+    f"X-Server-Version: {ETCD_VERSION}\r\n"
     f"{headers.KVORUM_HEADER}: {headers.KVORUM_RELEASE}\r\n"
     "{date}"
     "Transfer-Encoding: chunked\r\n\r\n"
@@ -53,57 +49,32 @@ _OTHER_HISTORY: Final = "the members are not known to have the same history"
 _UNKNOWN_SENDER: Final = "UNKNOWN_SNAPSHOT_SENDER"
 
 
-class PeerTable(Protocol):
-    """The transport, as the handlers see it."""
-
-    def peer(self, member_id: int) -> Peer | None:
-        """Return the peer with this id, or None."""
-
-    def note_sender(self, request: HttpRequest) -> None:
-        """Note the release of a request's sender. Add the sender as a remote if it is unknown."""
-
-
 @final
 class RaftHandlers:
     """The routes below ``/raft``."""
 
-    def __init__(
-        self,
-        identity: MemberIdentity,
-        peers: PeerTable,
-        member: LocalMember,
-        metrics: PeerMetrics,
-        tasks: Tasks,
-        log: Logger,
-        wall_clock: Callable[[], float],
-        gate: PeerGate,
-        refusals: Refusals,
-    ) -> None:
+    def __init__(self, peers: PeerTransport, wall_clock: Callable[[], float], refusals: Refusals) -> None:
         self._refusals: Final = refusals
-        self._gate: Final = gate
-        self._identity: Final = identity
         self._peers: Final = peers
-        self._member: Final = member
-        self._metrics: Final = metrics
-        self._tasks: Final = tasks
-        self._log: Final = log
+        self._identity: Final = peers.identity
+        self._member: Final = peers.member
+        self._metrics: Final = peers.metrics
+        self._log: Final = peers.log
         self._wall_clock: Final = wall_clock
-        self._local: Final = hex_id(identity.member_id)
-        self._cluster_header: Final = (("X-Etcd-Cluster-Id", hex_id(identity.cluster_id)),)
-        self._server: HttpServer | None = None
+        self._local: Final = hex_id(peers.identity.member_id)
+        self._cluster_header: Final = (("X-Etcd-Cluster-Id", hex_id(peers.identity.cluster_id)),)
         self._streams: Final[dict[OutgoingStream, None]] = {}
         self._streams_lost: Final = asyncio.Event()
         self._uploads: Final[dict[asyncio.Task[HttpResponse], _Body]] = {}
 
     def install(self, server: HttpServer) -> None:
-        self._server = server
         server.route("*", RAFT_PATH, self._message, max_body_bytes=limits.PEER_MESSAGE_BYTES)
-        server.route("*", "/raft/stream/", self._stream, long_poll=True)
+        server.route("*", "/raft/stream/", partial(self._stream, server), long_poll=True)
         for path in (SNAPSHOT_PATH, DIRECT_PATH):
             server.route(
                 "*", path, self._snapshot, max_body_bytes=limits.PEER_SNAPSHOT_BYTES, stream_body=True
             )
-        server.route("*", PROBING_PATH, self._probing)
+        server.route("*", PROBING_PATH, lambda _request: HttpResponse(200, health(self._wall_clock())))
 
     async def stop(self) -> None:
         """Wait a short time until the connections of streams are closed, then abort the rest."""
@@ -120,7 +91,7 @@ class RaftHandlers:
     def _refusal_of(self, request: HttpRequest) -> str | None:
         """Return why the sender may not reach Raft, or None. Raises ValueError for an invalid version."""
         fault = headers.incompatibility(self._identity, request, self._log)
-        return fault or (None if self._gate.admits(request) else _OTHER_HISTORY)
+        return fault or (None if self._peers.gate.admits(request) else _OTHER_HISTORY)
 
     # --- one message ----------------------------------------------------------------------------------------
 
@@ -155,7 +126,9 @@ class RaftHandlers:
 
     # --- streams --------------------------------------------------------------------------------------------
 
-    def _stream(self, request: HttpRequest) -> HttpResponse | Coroutine[Any, Any, HttpResponse] | None:
+    def _stream(
+        self, server: HttpServer, request: HttpRequest
+    ) -> HttpResponse | Coroutine[Any, Any, HttpResponse] | None:
         if request.method != "GET":
             return _method_not_allowed("GET")
         try:
@@ -179,7 +152,7 @@ class RaftHandlers:
             self._refuse("rejected stream from remote peer because it was removed", names)
             self._refusals.count("removed_member", request.peer, f"the member {hex_id(sender)}", port="peer")
             return self._error(410, "removed member", streaming=True)
-        if not self._gate.admits(request):  # only now, because a forced start must stop the other history
+        if not self._peers.gate.admits(request):  # only now: a forced start must stop the other history
             return self._error(412, _OTHER_HISTORY, streaming=True)
         peer = self._peers.peer(sender)
         if peer is None:
@@ -194,7 +167,8 @@ class RaftHandlers:
         peer.is_kvorum = headers.is_kvorum(request)
         peer.has_old_tokens = headers.has_old_tokens(request)
         writer = peer.msgapp_writer if folder == MSGAPP_PATH else peer.message_writer
-        stream = OutgoingStream(self._stream_head(), self._stream_lost)
+        head = _STREAM_HEAD.format(cluster=hex_id(self._identity.cluster_id), date=server.date().decode())
+        stream = OutgoingStream(head.encode(), self._stream_lost)
         self._streams[stream] = None
         request.take_over(stream)
         writer.attach(stream)
@@ -203,14 +177,6 @@ class RaftHandlers:
     def _stream_lost(self, stream: OutgoingStream) -> None:
         self._streams.pop(stream, None)
         self._streams_lost.set()
-
-    def _stream_head(self) -> bytes:
-        assert self._server is not None, "`install` was called"
-        return _STREAM_HEAD.format(
-            cluster=hex_id(self._identity.cluster_id),
-            version=ETCD_VERSION,
-            date=self._server.date().decode(),
-        ).encode()
 
     def _refuse(self, what: str, fields: dict[str, str]) -> None:
         cluster = hex_id(self._identity.cluster_id)
@@ -239,7 +205,7 @@ class RaftHandlers:
         body = _Body(partial(request.read, limits.SNAPSHOT_PIECE_BYTES))
         # A separate task, because the connection's own task is cancelled when the connection closes.
         # A snapshot that was received completely is still used then.
-        upload = self._tasks.spawn(self._upload(request, body))
+        upload = self._peers.tasks.spawn(self._upload(request, body))
         self._uploads[upload] = body
         upload.add_done_callback(self._uploads.pop)
         try:
@@ -267,8 +233,7 @@ class RaftHandlers:
             self._count_failure(request)
             return self._snapshot_failed("failed to decode Raft message", 0, error,
                                          400, f"failed to decode raft message ({error})")  # fmt: skip
-        else:
-            return await self._receive(message, size, _Pieces(rest, body.read), request.path == DIRECT_PATH)
+        return await self._receive(message, size, _Pieces(rest, body.read), request.path == DIRECT_PATH)
 
     async def _receive(self, message: Message, size: int, pieces: _Pieces, direct: bool) -> HttpResponse:
         metrics = self._metrics
@@ -306,7 +271,7 @@ class RaftHandlers:
         self._log.info("received and saved database snapshot", {
             **fields, "incoming-snapshot-size-bytes": pieces.size,
             "incoming-snapshot-size": human_bytes(pieces.size),
-            "download-took": Duration(round(seconds * 1e9))})  # fmt: skip
+            "download-took": Duration.from_seconds(seconds)})  # fmt: skip
         metrics.snapshots_received[sender] += 1
         metrics.snapshot_receive_seconds[sender].observe(seconds)
         return HttpResponse(204, b"", self._cluster_header)
@@ -325,16 +290,9 @@ class RaftHandlers:
         metrics = self._metrics
         metrics.received_failures[metrics.label(request.peer.rpartition(":")[0])] += 1
 
-    # --- probes and errors ----------------------------------------------------------------------------------
-
-    def _probing(self, _request: HttpRequest) -> HttpResponse:
-        return HttpResponse(200, health(self._wall_clock()))
-
     def _error(self, status: int, text: str, *, streaming: bool = False) -> HttpResponse:
-        more = (
-            (*self._cluster_header, ("X-Server-Version", ETCD_VERSION)) if streaming else self._cluster_header
-        )
-        return error_response(status, text, more)
+        version = (("X-Server-Version", ETCD_VERSION),) if streaming else ()
+        return error_response(status, text, (*self._cluster_header, *version))
 
 
 def _method_not_allowed(allowed: str) -> HttpResponse:
@@ -381,10 +339,7 @@ def _decode_pieces(pieces: list[bytes]) -> Message:
     """Decode a message, and empty the list of its pieces. Raises StreamError."""
     whole = b"".join(pieces)
     pieces.clear()
-    try:
-        return decode_message(whole)
-    except CodecError as error:
-        raise StreamError(str(error)) from error
+    return decoded(whole)
 
 
 @final
@@ -433,9 +388,7 @@ class _Pieces:
         return self
 
     async def __anext__(self) -> bytes:
-        piece, self._first = self._first, b""
-        if not piece:
-            piece = await self._read()
+        piece, self._first = self._first or await self._read(), b""
         if not piece:
             raise StopAsyncIteration
         self.size += len(piece)

@@ -2,7 +2,8 @@
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import cached_property
 from typing import Final, final
 
 from kvorum import ETCD_VERSION, __version__
@@ -22,6 +23,8 @@ PROTOBUF_CONTENT: Final = ("Content-Type", "application/protobuf")
 
 _VERSION: Final = re.compile(r"([0-9]+)\.([0-9]+)\.([0-9]+)(?:-[0-9A-Za-z.-]+)?(?:\+[0-9A-Za-z.-]+)?")
 _ID: Final = re.compile(r"[0-9a-fA-F]+")
+_MAX_URLS_TEXT: Final = 4096
+"""Longest accepted list of URLs, as any sender can name one."""
 _FIRST_WITH_STREAMS: Final = (2, 1)
 _FIRST_WITHOUT_V2: Final = (3, 6)
 _FIRST_WITH_NEW_TOKENS: Final = (3, 5, 3)
@@ -41,10 +44,10 @@ class MemberIdentity:
     urls: tuple[Url, ...] = ()
     """Its advertised peer URLs."""
     run: int = 0
-    headers: Headers = field(init=False, default=())
-    """The headers of every request to a peer."""
 
-    def __post_init__(self) -> None:
+    @cached_property
+    def headers(self) -> Headers:
+        """The headers of every request to a peer."""
         headers = [
             ("X-Server-From", hex_id(self.member_id)),
             ("X-Server-Version", ETCD_VERSION),
@@ -56,7 +59,7 @@ class MemberIdentity:
             headers.append(("X-PeerURLs", ",".join(map(str, self.urls))))
         if self.run:
             headers.append((RUN_HEADER, hex_id(self.run)))
-        object.__setattr__(self, "headers", tuple(headers))
+        return tuple(headers)
 
     def is_cluster(self, header: str) -> bool:
         """Return whether the cluster ID in an answer is this member's. Any web server may answer 403."""
@@ -93,7 +96,6 @@ def supports_streams(version: str) -> bool:
 
 
 def is_kvorum(message: HttpRequest | Response) -> bool:
-    """Return whether the sender of a request, or of a stream, runs Kvorum and not etcd."""
     return bool(message.header(KVORUM_HEADER.lower()))
 
 
@@ -158,7 +160,3 @@ def sender_urls(request: HttpRequest) -> tuple[int, Sequence[Url]] | None:
         return sender, parse_urls(texts.split(","))
     except ValueError:
         return None
-
-
-_MAX_URLS_TEXT: Final = 4096
-"""Longest accepted list of URLs, as any sender can name one."""

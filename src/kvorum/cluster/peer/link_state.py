@@ -33,7 +33,6 @@ class StreamState:
         self._stalls = 0
 
     def opened(self, now: float) -> None:
-        """Note that the peer has accepted the stream."""
         self.is_open, self._opened_at = True, now
 
     def closed(self, now: float, received_at: float) -> None:
@@ -43,7 +42,6 @@ class StreamState:
         self._stalls = earlier + 1 if now - received_at >= _SILENT_SECONDS else 0
 
     def dial_failed(self) -> None:
-        """Note that the stream could not be opened."""
         self._stalls = 0
 
     def keeps_stalling(self, now: float) -> bool:
@@ -52,7 +50,6 @@ class StreamState:
 
 
 def encode_report(links: Iterable[BrokenLink]) -> bytes:
-    """Return the report about a member's own broken links."""
     return b"".join(_LINK.pack(*link) for link in links)
 
 

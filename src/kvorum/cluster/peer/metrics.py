@@ -5,6 +5,7 @@ Ids are label values, so the keys are text: ``sent_bytes["8e9e05c52164694d"]``.
 
 from collections import defaultdict
 from collections.abc import Mapping
+from functools import partial
 from typing import Final, final
 
 from kvorum.cluster.peer.append_stats import AppendCounter, FollowerStats
@@ -29,19 +30,20 @@ class PeerMetrics:
         self.active: Final[dict[str, int]] = {}
         """1 while the peer is active, else 0."""
         self.disconnected: Final[dict[str, int]] = defaultdict(int)
-        self.sent_bytes: Final[dict[str, int]] = defaultdict(int)
-        self.received_bytes: Final[dict[str, int]] = defaultdict(int)
-        self.sent_failures: Final[dict[str, int]] = defaultdict(int)
-        self.received_failures: Final[dict[str, int]] = defaultdict(int)
-        self.snapshots_sent: Final[dict[str, int]] = defaultdict(int)
-        self.snapshots_sending: Final[dict[str, int]] = defaultdict(int)
-        self.snapshot_send_failures: Final[dict[str, int]] = defaultdict(int)
-        self.snapshots_received: Final[dict[str, int]] = defaultdict(int)
-        self.snapshots_receiving: Final[dict[str, int]] = defaultdict(int)
-        self.snapshot_receive_failures: Final[dict[str, int]] = defaultdict(int)
-        self.snapshot_send_seconds: Final = _histograms("snapshot_send_total_duration_seconds")
-        self.snapshot_receive_seconds: Final = _histograms("snapshot_receive_total_duration_seconds")
-        self.round_trip_seconds: Final = _histograms("peer_round_trip_time_seconds")
+        self._by_name: Final[dict[str, Mapping[str, MetricValue]]] = {}
+        self.sent_bytes: Final = self._numbers("peer_sent_bytes_total")
+        self.received_bytes: Final = self._numbers("peer_received_bytes_total")
+        self.sent_failures: Final = self._numbers("peer_sent_failures_total")
+        self.received_failures: Final = self._numbers("peer_received_failures_total")
+        self.snapshots_sent: Final = self._numbers("snapshot_send_success")
+        self.snapshots_sending: Final = self._numbers("snapshot_send_inflights_total")
+        self.snapshot_send_failures: Final = self._numbers("snapshot_send_failures")
+        self.snapshots_received: Final = self._numbers("snapshot_receive_success")
+        self.snapshots_receiving: Final = self._numbers("snapshot_receive_inflights_total")
+        self.snapshot_receive_failures: Final = self._numbers("snapshot_receive_failures")
+        self.snapshot_send_seconds: Final = self._histograms("snapshot_send_total_duration_seconds")
+        self.snapshot_receive_seconds: Final = self._histograms("snapshot_receive_total_duration_seconds")
+        self.round_trip_seconds: Final = self._histograms("peer_round_trip_time_seconds")
 
     def label(self, name: str) -> str:
         """Return the label for the sender that a request names.
@@ -63,32 +65,19 @@ class PeerMetrics:
         return self.followers[name].json()
 
     def bind(self, metrics: Metrics) -> None:
-        metrics.bind(_PREFIX + "active_peers", lambda: self._pairs(self.active))
-        metrics.bind(_PREFIX + "disconnected_peers_total", lambda: self._pairs(self.disconnected))
-        for name, values in (
-            ("peer_sent_bytes_total", self.sent_bytes),
-            ("peer_received_bytes_total", self.received_bytes),
-            ("peer_sent_failures_total", self.sent_failures),
-            ("peer_received_failures_total", self.received_failures),
-            ("snapshot_send_success", self.snapshots_sent),
-            ("snapshot_send_inflights_total", self.snapshots_sending),
-            ("snapshot_send_failures", self.snapshot_send_failures),
-            ("snapshot_receive_success", self.snapshots_received),
-            ("snapshot_receive_inflights_total", self.snapshots_receiving),
-            ("snapshot_receive_failures", self.snapshot_receive_failures),
-            ("snapshot_send_total_duration_seconds", self.snapshot_send_seconds),
-            ("snapshot_receive_total_duration_seconds", self.snapshot_receive_seconds),
-            ("peer_round_trip_time_seconds", self.round_trip_seconds),
-        ):
-            _bind(metrics, _PREFIX + name, values)
+        metrics.bind(_PREFIX + "active_peers", partial(_labelled, self.active, self._local))
+        metrics.bind(_PREFIX + "disconnected_peers_total", partial(_labelled, self.disconnected, self._local))
+        for name, values in self._by_name.items():
+            metrics.bind(_PREFIX + name, partial(_labelled, values))
 
-    def _pairs(self, values: Mapping[str, int]) -> Mapping[Labels, MetricValue]:
-        return {(self._local, remote): value for remote, value in values.items()}
+    def _numbers(self, name: str) -> dict[str, int]:
+        values = self._by_name[name] = defaultdict[str, int](int)
+        return values
+
+    def _histograms(self, name: str) -> dict[str, Histogram]:
+        values = self._by_name[name] = defaultdict[str, Histogram](lambda: histogram(_PREFIX + name))
+        return values
 
 
-def _bind(metrics: Metrics, name: str, values: Mapping[str, MetricValue]) -> None:
-    metrics.bind(name, lambda: {(remote,): value for remote, value in values.items()})
-
-
-def _histograms(name: str) -> dict[str, Histogram]:
-    return defaultdict(lambda: histogram(_PREFIX + name))
+def _labelled(values: Mapping[str, MetricValue], *first: str) -> Mapping[Labels, MetricValue]:
+    return {(*first, remote): value for remote, value in values.items()}

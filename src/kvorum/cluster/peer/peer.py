@@ -12,13 +12,12 @@ Without a stream, messages are sent by POST. Source of behaviour: etcd ``rafthtt
 """
 
 from collections import deque
-from collections.abc import Sequence
 from typing import Final, final
 
 from kvorum.base.fault_tolerance import BrokenLink
-from kvorum.base.urls import Url
 from kvorum.cluster.peer import headers
 from kvorum.cluster.peer.codec import (
+    MSGAPP_HEARTBEAT,
     EntryFrames,
     MessageDecoder,
     MessageEncoder,
@@ -172,12 +171,8 @@ class Peer:
 
     def send_heartbeat(self, status_heartbeat: bytes) -> None:
         """Keep the streams alive, and close those that have stalled."""
-        self.msgapp_writer.send_heartbeat()
+        self.msgapp_writer.send_heartbeat(MSGAPP_HEARTBEAT)
         self.message_writer.send_heartbeat(status_heartbeat)
-
-    def update(self, urls: Sequence[Url]) -> None:
-        """Set the member's URLs. Open streams stay open."""
-        self.link.picker.update(urls)
 
     def stop(self) -> None:
         """Close all connections to the member."""
@@ -223,13 +218,13 @@ class Peer:
         local, remote = self.link.identity.member_id, self.link.peer_id
         stalls = any(reader.state.keeps_stalling(now) for reader in self._readers)
         links = [] if self.message_writer.is_connected else [BrokenLink(remote, local)]
-        if stalls or not self._readers[1].state.is_open:
+        if stalls or not self.is_heard:
             links.append(BrokenLink(local, remote, stalls))
         return links
 
     def reported_links(self) -> list[BrokenLink]:
         """Return the broken links in the member's last heartbeat, unless that stream has ended."""
-        return decode_report(self._decoder.link_report) if self._readers[1].state.is_open else []
+        return decode_report(self._decoder.link_report) if self.is_heard else []
 
     def _new_msgapp_sink(self, response: Response) -> Sink:
         self._note_kind(response)
@@ -301,7 +296,6 @@ class Remote:
             _log_dropped(self.link, message, {})
 
     def stop(self) -> None:
-        """Cancel all requests to it."""
         self._pipeline.stop()
         self.link.metrics.active.pop(self.link.name, None)
 

@@ -83,7 +83,6 @@ class UrlPicker:
         self._picked = 0
 
     def pick(self) -> Url:
-        """Return the URL to use."""
         return self._urls[self._picked]
 
     def unreachable(self, url: Url) -> None:
@@ -124,3 +123,10 @@ class Link:
     def fields(self) -> dict[str, object]:
         """Both ids, for the log."""
         return {"local-member-id": self.local_name, "remote-peer-id": self.name}
+
+    def post_failed(self, url: Url, action: str, source: str, error: Exception) -> None:
+        self.picker.unreachable(url)
+        self.status.deactivate(action, source, error)
+        self.metrics.sent_failures[self.name] += 1
+        if isinstance(error, MemberRemovedError):
+            self.member.removed_from_cluster(self.peer_id)

@@ -92,11 +92,7 @@ class Pipeline:
                 )
                 check_post(link, response, f"{url}{RAFT_PATH}")
             except (OSError, MemberRemovedError) as error:
-                link.picker.unreachable(url)
-                link.status.deactivate("write", SOURCE, error)
-                link.metrics.sent_failures[link.name] += 1
-                if isinstance(error, MemberRemovedError):
-                    link.member.removed_from_cluster(link.peer_id)
+                link.post_failed(url, "write", SOURCE, error)
                 self._posted(message, False)
                 if isinstance(error, NotSentError):
                     link.member.not_sent(message)

@@ -34,17 +34,13 @@ class Prober:
 
     def __init__(self, link: Link) -> None:
         self._link: Final = link
-        self._round_trip_seconds = 0.0
+        self.round_trip_seconds = 0.0
+        """The smoothed round-trip time; 0.0 before the first answer."""
         self._drift_seconds = 0.0
         self.excess_drift_seconds = 0.0
         """The least difference between the clocks if it is certainly above the tolerance, and otherwise 0."""
         self._failure: Exception | None = None
         self._task: Final = link.tasks.spawn(self._run())
-
-    @property
-    def round_trip_seconds(self) -> float:
-        """The smoothed round-trip time; 0.0 before the first answer."""
-        return self._round_trip_seconds
 
     def stop(self) -> None:
         self._task.cancel()
@@ -76,20 +72,20 @@ class Prober:
             self._failure, self.excess_drift_seconds = error, 0.0
             return
         self._failure = None
-        before = self._round_trip_seconds
-        self._round_trip_seconds = before * 0.875 + seconds * 0.125 if before else seconds
+        before = self.round_trip_seconds
+        self.round_trip_seconds = before * 0.875 + seconds * 0.125 if before else seconds
         received = time.time()
         self._drift_seconds = received - seconds / 2 - theirs
         self.excess_drift_seconds = excess_drift(sent, theirs, received, self.excess_drift_seconds)
 
     def _report(self) -> float:
         """Record the round-trip time and log problems. Returns the seconds until the next report."""
-        link, seconds = self._link, self._round_trip_seconds
+        link, seconds = self._link, self.round_trip_seconds
         fields: dict[str, object] = {"round-tripper-name": ROUND_TRIPPER, "remote-peer-id": link.name}
-        rtt = Duration(round(seconds * 1e9))
+        rtt = Duration.from_seconds(seconds)
         link.metrics.round_trip_seconds[link.name].observe(seconds)
         if self._drift_seconds > PEER_CLOCK_DRIFT_SECONDS:
-            drift = Duration(round(self._drift_seconds * 1e9))
+            drift = Duration.from_seconds(self._drift_seconds)
             link.log.warn("prober found high clock drift", {**fields, "clock-drift": drift, "rtt": rtt})
         if self._failure is None:
             return PEER_PROBE_REPORT_SECONDS
@@ -115,13 +111,7 @@ def _their_clock(body: bytes) -> float:
     answer = json.loads(body)
     if not isinstance(answer, dict) or answer.get("OK") is not True or not isinstance(answer.get("Now"), str):
         raise RequestError("unexpected probing answer")
-    text: str = answer["Now"]
-    # Go prints nanoseconds, Python reads microseconds.
-    head, dot, rest = text.partition(".")
-    if dot:
-        digits = len(rest) - len(rest.lstrip("0123456789"))
-        text = f"{head}.{rest[: min(digits, 6)].ljust(6, '0')}{rest[digits:]}"
-    return datetime.fromisoformat(text).timestamp()
+    return datetime.fromisoformat(answer["Now"]).timestamp()
 
 
 def health(now_seconds: float) -> bytes:

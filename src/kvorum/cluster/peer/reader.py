@@ -34,7 +34,6 @@ class StreamReader:
     """One kind of stream from one peer. It reconnects until it is stopped.
 
     Args:
-        link: the peer.
         stream_type: its name in etcd's log.
         path: the path of the request, without our id.
         make_sink: returns what decodes and handles the bytes of a new connection.
@@ -104,7 +103,8 @@ class StreamReader:
             reason = await _lost(response)
             self.state.closed(clock(), response.connection.received_at)
         self._log.warn("lost TCP streaming connection with remote peer", {**self._fields, "error": reason})
-        if not _is_end(reason):  # after a normal end, the next connection shows whether the peer is alive
+        # If the peer has closed the stream in any way, the next connection shows whether it is alive.
+        if not isinstance(reason, ConnectionError) or str(reason) == _TIMEOUT:
             self._status.deactivate("read", self._type, reason)
 
     async def _dial(self, url: Url) -> Response:
@@ -115,23 +115,21 @@ class StreamReader:
         try:
             if response.status == 200 and supports_streams(response.header("x-server-version")):
                 return response
-            await self._refused(response)
+            raise await self._refusal(response)
         except BaseException:
             response.close()
             raise
-        raise AssertionError("_refused always raises")
 
-    async def _refused(self, response: Response) -> None:
-        """Raise the error for a response that refuses the stream."""
+    async def _refusal(self, response: Response) -> Exception:
         status = response.status
         if status == 410 and self._link.identity.is_cluster(response.header("x-etcd-cluster-id")):
-            raise MemberRemovedError
+            return MemberRemovedError()
         if status == 404:
-            raise RequestError(f"peer {self._link.name} failed to find local node {self._link.local_name}")
+            return RequestError(f"peer {self._link.name} failed to find local node {self._link.local_name}")
         if status == 200:
-            raise RequestError("unsupported stream type")
+            return RequestError("unsupported stream type")
         if status != 412:
-            raise RequestError(f"unhandled http status {status}")
+            return RequestError(f"unhandled http status {status}")
         body = await response.read_all(limits.PEER_RESPONSE_HEADER_BYTES)
         text = body.decode("utf-8", "replace").removesuffix("\n")
         fields = {**self._link.fields, "error": text}
@@ -145,7 +143,7 @@ class StreamReader:
             self._log.warn("request sent was ignored by remote peer due to cluster ID mismatch", fields)
         else:
             text = f'unhandled error "{text}" when precondition failed'
-        raise RequestError(text)
+        return RequestError(text)
 
 
 async def _lost(response: Response) -> BaseException:
@@ -159,8 +157,3 @@ async def _lost(response: Response) -> BaseException:
         else:
             await asyncio.wait((response.ended,), timeout=remaining)
     return response.ended.result() or RequestError(_END)
-
-
-def _is_end(error: BaseException) -> bool:
-    """Return whether the peer closed the stream, in any way."""
-    return isinstance(error, ConnectionError) and str(error) != _TIMEOUT

@@ -19,7 +19,7 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.urls import Url
 from kvorum.cluster.peer.codec import frame_parts
 from kvorum.cluster.peer.interfaces import SnapshotToSend
-from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
+from kvorum.cluster.peer.peer_context import Link
 from kvorum.cluster.peer.pipeline import check_post
 from kvorum.net.http1.client import ClientResponse
 from kvorum.raft.types import Message, Snapshot
@@ -72,10 +72,17 @@ class SnapshotSender:
             size = await self._post(url, message, snapshot)
         except Exception as error:
             link.log.warn("failed to send database snapshot", {**fields, "error": error})
-            self._failed(url, error)
+            link.post_failed(url, "post", SOURCE, error)
+            link.metrics.snapshot_send_failures[link.name] += 1
+            link.member.unreachable(link.peer_id)
+            link.member.snapshot_sent(link.peer_id, False)
         else:
             link.log.info("sent database snapshot", {**fields, "bytes": size, "size": human_bytes(size)})
-            self._succeeded(size, asyncio.get_running_loop().time() - started)
+            link.status.activate()
+            link.metrics.sent_bytes[link.name] += size
+            link.metrics.snapshots_sent[link.name] += 1
+            link.metrics.snapshot_send_seconds[link.name].observe(asyncio.get_running_loop().time() - started)
+            link.member.snapshot_sent(link.peer_id, True)
         finally:
             link.metrics.snapshots_sending[link.name] -= 1
             if snapshot is not None:
@@ -116,25 +123,6 @@ class SnapshotSender:
                 text = await response.read_all(limits.PEER_RESPONSE_HEADER_BYTES)
             check_post(link, ClientResponse(response.head, text), f"{url}{path}")
         return size
-
-    def _failed(self, url: Url, error: Exception) -> None:
-        link = self._link
-        link.picker.unreachable(url)
-        link.status.deactivate("post", SOURCE, error)
-        link.metrics.sent_failures[link.name] += 1
-        link.metrics.snapshot_send_failures[link.name] += 1
-        if isinstance(error, MemberRemovedError):
-            link.member.removed_from_cluster(link.peer_id)
-        link.member.unreachable(link.peer_id)
-        link.member.snapshot_sent(link.peer_id, False)
-
-    def _succeeded(self, size: int, seconds: float) -> None:
-        link = self._link
-        link.status.activate()
-        link.metrics.sent_bytes[link.name] += size
-        link.metrics.snapshots_sent[link.name] += 1
-        link.metrics.snapshot_send_seconds[link.name].observe(seconds)
-        link.member.snapshot_sent(link.peer_id, True)
 
 
 def _in_pieces(head: list[bytes]) -> Iterator[bytes]:

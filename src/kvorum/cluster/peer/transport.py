@@ -44,9 +44,7 @@ class PeerTransport:
     """Carries messages and snapshots to and from the other members. Use it on the event loop only.
 
     Args:
-        identity: this member's ids and URLs.
         member: receives messages and reports of failures.
-        log: for connections and failures.
         tls: our certificate for peers with ``https`` URLs.
         connect_seconds: longest wait for a connection (etcd: one second and one election timeout).
         clock: the clock of ``active_since``, in seconds.
@@ -81,35 +79,24 @@ class PeerTransport:
         self._streams: Final = HttpClient(
             tls=tls, connect_seconds=connect_seconds, keep_alive=False, local_host=local_host, connect=connect
         )
-        self._member: Final = member
-        self._gate: Final = gate or PeerGate()
-        self._ignored: Final = self._gate.ignored
-        self._log: Final = log
+        self.member: Final = member
+        self.gate: Final = gate or PeerGate()
+        self._ignored: Final = self.gate.ignored
+        self.log: Final = log
         self._clock: Final = clock
-        self._tasks: Final = Tasks(log)
+        self.tasks: Final = Tasks(log)
         self._frames: Final = EntryFrames()
         self._peers: Final[dict[int, Peer]] = {}
         self._remotes: Final[dict[int, Remote]] = {}
         self._stopped = False
         self.is_terminating = False
         """Whether the streams' heartbeats say that this member only waits for its turn to stop."""
-        self._handlers: Final = RaftHandlers(
-            identity,
-            self,
-            member,
-            self.metrics,
-            self._tasks,
-            log,
-            wall_clock,
-            self._gate,
-            refusals or Refusals(clock),
-        )
+        self._handlers: Final = RaftHandlers(self, wall_clock, refusals or Refusals(clock))
         self._heartbeat_timer = asyncio.get_running_loop().call_later(
             limits.PEER_HEARTBEAT_SECONDS, self._send_heartbeats
         )
 
     def install(self, server: HttpServer) -> None:
-        """Register the routes below ``/raft``."""
         self._handlers.install(server)
 
     def send(self, messages: Sequence[Message]) -> None:
@@ -139,7 +126,7 @@ class PeerTransport:
         peer = self._peers[member_id] = Peer(self._link(member_id, urls), self._frames)
         if remote is not None:
             peer.applies_v2, peer.is_kvorum = remote.applies_v2, remote.is_kvorum
-        self._log.info("added remote peer", self._added(member_id, urls))
+        self.log.info("added remote peer", self._added(member_id, urls))
 
     def add_remote(self, member_id: int, urls: Sequence[Url | str]) -> None:
         """Add a sender that is not in our member list yet, so that it can be answered.
@@ -152,15 +139,15 @@ class PeerTransport:
         while len(self._remotes) >= PEER_REMOTES:
             self._remotes.pop(next(iter(self._remotes))).stop()
         self._remotes[member_id] = Remote(self._link(member_id, urls))
-        self._log.info("added new remote peer", self._added(member_id, urls))
+        self.log.info("added new remote peer", self._added(member_id, urls))
 
     def update_peer(self, member_id: int, urls: Sequence[Url | str]) -> None:
-        """Set the URLs of a peer. Does nothing if the member is not a peer."""
+        """Set the URLs of a peer, whose open streams stay open. Does nothing if the member is not a peer."""
         peer = self._peers.get(member_id)
         if peer is not None:
-            peer.update(_urls(urls))
+            peer.link.picker.update(_urls(urls))
             local = hex_id(self.identity.member_id)
-            self._log.info("updated remote peer", {
+            self.log.info("updated remote peer", {
                 "local-member-id": local, "updated-remote-peer-id": hex_id(member_id),
                 "updated-remote-peer-urls": [str(url) for url in urls]})  # fmt: skip
 
@@ -169,17 +156,13 @@ class PeerTransport:
         peer = self._peers.pop(member_id, None)
         if peer is not None:
             peer.stop()
-            self._log.info("removed remote peer", {
+            self.log.info("removed remote peer", {
                 "local-member-id": hex_id(self.identity.member_id),
                 "removed-remote-peer-id": hex_id(member_id)})  # fmt: skip
 
     def remove_all(self) -> None:
         for member_id in list(self._peers):
             self.remove_peer(member_id)
-
-    @property
-    def peers(self) -> tuple[int, ...]:
-        return tuple(self._peers)
 
     def clock_drifts(self) -> dict[int, float]:
         """Return the least difference in seconds for each peer whose clock is beyond the tolerance."""
@@ -201,7 +184,6 @@ class PeerTransport:
         return any(peer.has_old_tokens for peer in self._peers.values())
 
     def active_peers(self) -> int:
-        """Return how many peers are reachable."""
         return sum(peer.link.status.is_active for peer in self._peers.values())
 
     def broken_links(self) -> list[BrokenLink]:
@@ -217,7 +199,7 @@ class PeerTransport:
             remote.stop()
         self._remotes.clear()
         self.remove_all()
-        await self._tasks.stop()
+        await self.tasks.stop()
         await self._handlers.stop()
         self._streams.close()
         self.client.close()
@@ -235,7 +217,7 @@ class PeerTransport:
         The headers are ``X-Server-From`` and ``X-PeerURLs``. Raises ValueError for an invalid version.
         """
         found = headers.sender_urls(request)
-        if found is None or self._member.is_removed(found[0]):
+        if found is None or self.member.is_removed(found[0]):
             return
         self.add_remote(*found)
         sender = self._peers.get(found[0]) or self._remotes.get(found[0])
@@ -247,13 +229,13 @@ class PeerTransport:
     def _send_elsewhere(self, message: Message) -> None:
         remote = self._remotes.get(message.to)
         if message.type == MSG_SNAP:
-            self._member.snapshot_sent(message.to, False)
+            self.member.snapshot_sent(message.to, False)
         elif remote is not None:
             remote.send(message)
         else:
-            self._log.debug("ignored message send request; unknown remote peer target",
-                            unknown_target_peer_id=hex_id(message.to))  # fmt: skip
-            self._member.not_sent(message)
+            self.log.debug("ignored message send request; unknown remote peer target",
+                           unknown_target_peer_id=hex_id(message.to))  # fmt: skip
+            self.member.not_sent(message)
 
     def _send_heartbeats(self) -> None:
         self._heartbeat_timer = asyncio.get_running_loop().call_later(
@@ -271,12 +253,12 @@ class PeerTransport:
         return Link(
             peer_id=member_id,
             identity=self.identity,
-            member=self._member,
-            log=self._log,
+            member=self.member,
+            log=self.log,
             metrics=self.metrics,
-            tasks=self._tasks,
+            tasks=self.tasks,
             picker=UrlPicker(_urls(urls)),
-            status=PeerActivity(member_id, self._log, self.metrics, self._clock),
+            status=PeerActivity(member_id, self.log, self.metrics, self._clock),
             streams=self._streams,
             posts=self.client,
         )

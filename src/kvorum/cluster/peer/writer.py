@@ -14,7 +14,7 @@ from typing import Final, cast, final
 
 from kvorum.base import limits
 from kvorum.cluster.peer.append_stats import FollowerStats
-from kvorum.cluster.peer.codec import Encoder
+from kvorum.cluster.peer.codec import MessageEncoder, MsgAppEncoder
 from kvorum.cluster.peer.peer_context import Link
 from kvorum.net.sockets import acknowledged_bytes
 from kvorum.raft.codec import entries_size
@@ -28,7 +28,7 @@ PEER_STREAM_QUEUE: Final = 4096
 _HEXADECIMAL: Final = [b"%x" % size for size in range(128)]
 """The sizes of short chunks. Compiled code formats only ``%b`` quickly."""
 
-type MakeEncoder = Callable[[], Encoder]
+type MakeEncoder = Callable[[], MessageEncoder | MsgAppEncoder]
 
 
 @final
@@ -60,7 +60,6 @@ class OutgoingStream(asyncio.Protocol):
         self._transport.write(self._head)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Tell the writer that the connection is lost."""
         self._transport = None
         self.is_writable = False
         self._lost(self)
@@ -153,14 +152,7 @@ class StreamWriter:
     def __init__(
         self, link: Link, stream_type: str, make_encoder: MakeEncoder, stats: FollowerStats | None = None
     ) -> None:
-        """Create a writer without a connection.
-
-        Args:
-            link: the peer.
-            stream_type: its name in etcd's log.
-            make_encoder: returns a new encoder for each connection.
-            stats: gets the time of each write.
-        """
+        """``stream_type`` is its name in etcd's log. ``stats`` gets the time of each write."""
         self._type: Final = stream_type
         self._link: Final = link
         self._log: Final = link.log
@@ -218,7 +210,7 @@ class StreamWriter:
             if stats is not None:
                 stats.succeeded(len(batch), perf_counter() - began)
 
-    def send_heartbeat(self, special: bytes = b"") -> None:
+    def send_heartbeat(self, heartbeat: bytes) -> None:
         """Send a heartbeat, or close the stream if the peer has stopped reading. Call this regularly."""
         stream = self._stream
         if stream is None:
@@ -226,7 +218,7 @@ class StreamWriter:
         if stream.is_stalled():
             self._end("heartbeat", "i/o timeout")
         elif stream.is_writable:
-            self._write(stream, special or self._encoder.heartbeat)
+            self._write(stream, heartbeat)
 
     def lost(self, stream: OutgoingStream, reason: BaseException | str) -> None:
         if stream is self._stream:
