@@ -112,7 +112,7 @@ MATCHING = [
 def test_hosts_of_a_certificate(hosts: list[str], asked: str, expected: bool, tmp_path: Path) -> None:
     pair = Authority(tmp_path).issue("x", hosts=hosts)
     certificate = Certificate.parse(pair.certificate.public_bytes(Encoding.DER))
-    assert certificate.is_for(asked) == expected
+    assert (not certificate.mismatch(asked)) == expected
     assert bool(certificate.mismatch(asked)) != expected
 
 

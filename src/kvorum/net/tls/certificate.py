@@ -1,5 +1,6 @@
 """The parts of a peer's certificate that the rules need."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import final
@@ -41,21 +42,15 @@ class Certificate:
         common_name = str(names[-1].value) if names else ""
         dns_names: tuple[str, ...] = ()
         addresses: tuple[str, ...] = ()
-        try:
+        with suppress(x509.ExtensionNotFound):
             found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
             dns_names = tuple(found.get_values_for_type(x509.DNSName))
             addresses = tuple(str(one) for one in found.get_values_for_type(x509.IPAddress))
-        except x509.ExtensionNotFound:
-            pass
         expiry = expiry_of_parsed(certificate)
         return Certificate(certificate.serial_number, common_name, dns_names, addresses, expiry)
 
-    def is_for(self, host: str) -> bool:
-        """Return whether the certificate names a host: a DNS name, or an IP address (in brackets or not)."""
-        return not self.mismatch(host)
-
     def mismatch(self, host: str) -> str:
-        """Return why the certificate does not name a host, in Go's words, or "" if it does."""
+        """Return why the certificate does not name a host or IP address, in Go's words, or "" if it does."""
         return hosts.mismatch(self.dns_names, self.addresses, host)
 
     @property

@@ -51,7 +51,7 @@ def name_refusal(info: TlsInfo, certificate: Certificate) -> str:
     if info.allowed_cns:
         allowed = certificate.common_name in info.allowed_cns
     elif info.allowed_hostnames:
-        allowed = any(certificate.is_for(host) for host in info.allowed_hostnames)
+        allowed = any(not certificate.mismatch(host) for host in info.allowed_hostnames)
     return "" if allowed else "client certificate authentication failed"
 
 

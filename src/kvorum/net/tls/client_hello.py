@@ -6,8 +6,8 @@ Format: RFC 8446 section 4.1.2, RFC 6066 section 3. Texts: Go ``crypto/tls/conn.
 """
 
 import struct
-from dataclasses import dataclass
-from typing import Final
+from contextlib import suppress
+from typing import Final, NamedTuple
 
 _HANDSHAKE: Final = 22
 _ALERT: Final = 21
@@ -28,8 +28,7 @@ class NotTlsError(Exception):
         self.answer: Final = answer
 
 
-@dataclass(frozen=True)
-class ClientHello:
+class ClientHello(NamedTuple):
     """The parts of a ClientHello that are logged."""
 
     server_name: str = ""
@@ -58,7 +57,7 @@ def parse(data: bytes) -> ClientHello:
     """Parse a ClientHello. If it is malformed, return the fields before the error."""
     name = ""
     versions: tuple[int, ...] = ()
-    try:
+    with suppress(struct.error, IndexError, ValueError):
         legacy, extensions = _extensions(data)
         versions = (legacy,)
         for kind, content in extensions.items():
@@ -67,8 +66,6 @@ def parse(data: bytes) -> ClientHello:
                 name = content[5 : 5 + size].decode("ascii", "replace")
             elif kind == 43:
                 versions = tuple(value for (value,) in struct.iter_unpack(">H", content[1 : 1 + content[0]]))
-    except struct.error, IndexError, ValueError:
-        pass
     return ClientHello(name, versions)
 
 

@@ -18,7 +18,7 @@ from kvorum.net.tls.certificate import go_strings
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiries_of_chain
 from kvorum.net.tls.files import load_pair, machine_authorities, read_certificates, read_file
 from kvorum.net.tls.info import TlsError, TlsInfo
-from kvorum.net.tls.names import check_cipher_suites, check_versions, set_cipher_suites, set_versions
+from kvorum.net.tls.names import restrict
 lazy from kvorum.net.tls.trust.chain_link import ChainLink
 lazy from kvorum.net.tls.trust.chains import Authorities
 lazy from kvorum.net.tls.trust.verification import ClientContext, verify_clients
@@ -43,7 +43,7 @@ def server_context(info: TlsInfo) -> ServerContext:
         )
     context = ServerContext(ssl.PROTOCOL_TLS_SERVER)
     context.names_users = info.client_cert_auth
-    _prepare(context, info)
+    restrict(context, info)
     chain = load_pair(context, info.cert_file, info.key_file)
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
     context.num_tickets = 0
@@ -63,7 +63,7 @@ def client_context(
     Only a context that ``is_monitored`` has `loaded_expiries`, for which the files are parsed once more.
     """
     context = (ssl.SSLContext if info.self_signed else ClientContext)(ssl.PROTOCOL_TLS_CLIENT)
-    _prepare(context, info)
+    restrict(context, info)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE  # a ClientContext verifies by itself
     context.options |= ssl.OP_NO_RENEGOTIATION  # as in Go; the event loop would read the certificates
@@ -99,14 +99,6 @@ def check_pairs(info: TlsInfo) -> None:
             "AllowedCNs and AllowedHostnames are mutually exclusive"
             f" (cns={go_strings(info.allowed_cns)}, hostnames={go_strings(info.allowed_hostnames)})"
         )
-
-
-def _prepare(context: ssl.SSLContext, info: TlsInfo) -> None:
-    check_cipher_suites(info.cipher_suites)
-    check_versions(info.min_version, info.max_version, info.cipher_suites)
-    set_versions(context, info.min_version, info.max_version)
-    if info.cipher_suites:
-        set_cipher_suites(context, info.cipher_suites)
 
 
 def _authorities(context: ssl.SSLContext, info: TlsInfo, purpose: ssl.Purpose) -> Authorities:

@@ -135,12 +135,10 @@ class ClientHandshake(asyncio.Protocol):
             self._step.add_done_callback(self._step_ended)
 
     def eof_received(self) -> bool:
-        """Fail the handshake, because the server closed the connection."""
         self._fail("EOF")
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Fail the handshake, because the connection is lost."""
         self._fail("EOF" if exc is None else explain(exc, server_side=False))
         if self._step is not None:
             self._step.cancel()  # it may still wait for a thread

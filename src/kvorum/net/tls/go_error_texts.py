@@ -83,8 +83,10 @@ def explain(error: BaseException, *, server_side: bool, hello: ClientHello | Non
         return f"tls: failed to verify certificate: {text}" if server_side else text
     if isinstance(error, NameRefusedError):
         return str(error)
+    if isinstance(error, ConnectionResetError):
+        return "read: connection reset by peer"
     if not isinstance(error, ssl.SSLError):
-        return _connection_error(error)
+        return str(error) or "EOF"
     reason = getattr(error, "reason", None) or ""
     before, alert, name = reason.partition("_ALERT_")
     if alert and before.startswith(("SSL", "TLS")):  # OpenSSL 4 says TLS where earlier releases say SSLV3
@@ -98,9 +100,3 @@ def explain(error: BaseException, *, server_side: bool, hello: ClientHello | Non
 def refusal_kind(reason: str) -> str:
     """Return the name under which a server counts a failed handshake, or "" if a probe may be the cause."""
     return next((kind for pattern, kind in _REFUSAL_KINDS if re.match(pattern, reason)), "")
-
-
-def _connection_error(error: BaseException) -> str:
-    if isinstance(error, ConnectionResetError):
-        return "read: connection reset by peer"
-    return str(error) or "EOF"

@@ -24,7 +24,7 @@ new ones.
 import asyncio
 import ssl
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from itertools import islice
 from math import inf
@@ -116,7 +116,6 @@ class ServerTls:
         return forget
 
     def close_revoked(self) -> None:
-        """Close the connections whose certificates were revoked."""
         for transport, shown in list(self._open.items()):
             if self.revoked.latest.revocation(shown):
                 transport.abort()
@@ -169,8 +168,6 @@ class HandshakeQueue:
         """Create an empty queue.
 
         Args:
-            tls: the certificate and the rules.
-            log: for refused connections.
             make_protocol: returns the protocol for a connection whose handshake is complete.
             on_room: called when `has_room` becomes true.
             silent_bound: the largest number of connections without a complete hello.
@@ -208,7 +205,7 @@ class HandshakeQueue:
     def close(self) -> None:
         """Drop all pending connections."""
         for handshake in list(self.pending):
-            handshake.drop()
+            handshake.evict()
         for task in self._tasks:
             task.cancel()
         for timer in (self._sweeper, self._stall_timer):
@@ -258,10 +255,11 @@ class HandshakeQueue:
             return handshake.since - handshake.queued_seconds
         return self._begun.get(handshake, inf)
 
-    def spawn(self, task: asyncio.Task[None]) -> None:
-        """Keep a reference to a task until it is done."""
-        self._tasks.add(task)
+    def spawn(self, work: Coroutine[object, object, None]) -> asyncio.Task[None]:
+        """Start a task, and keep a reference to it until it is done."""
+        self._tasks.add(task := asyncio.create_task(work))
         task.add_done_callback(self._tasks.discard)
+        return task
 
     def _proceed_soon(self) -> None:
         if not self._is_reloading:
@@ -271,7 +269,7 @@ class HandshakeQueue:
         """Proceed with one handshake. If the certificate files are due for a check, do that first."""
         if self.tls.context.is_due or self.tls.revoked.is_due:
             self._is_reloading = True
-            self.spawn(asyncio.get_running_loop().create_task(self._reload_files()))
+            self.spawn(self._reload_files())
             return False
         handshake = self._next()
         if handshake is None:
@@ -338,7 +336,7 @@ class PendingHandshake(asyncio.Protocol):
 
     __slots__ = (
         "_address", "_address_check", "_allow_plain", "_buffer", "_certificates", "_channel",
-        "_hello", "_hello_complete", "_later_bytes", "_may_be_check", "_queue", "_transport",
+        "_hello", "_later_bytes", "_may_be_check", "_queue", "_transport",
         "_transport_ready", "queued_seconds", "setting_up", "since",
     )  # fmt: skip
 
@@ -349,13 +347,7 @@ class PendingHandshake(asyncio.Protocol):
         *,
         plain: bool = False,
     ) -> None:
-        """Create the protocol of a new connection.
-
-        Args:
-            queue: the queue of the listener.
-            transport_ready: called when the transport exists.
-            plain: whether connections without TLS are accepted as well.
-        """
+        """With ``plain``, connections without TLS are accepted as well."""
         self._allow_plain: Final = plain
         self._queue: Final = queue
         self._transport_ready: Final = transport_ready
@@ -368,7 +360,6 @@ class PendingHandshake(asyncio.Protocol):
         self._address = ""
         self._buffer = b""
         self._hello = b""
-        self._hello_complete = False
         self._later_bytes = 0
         """The number of bytes after the hello."""
         self._may_be_check = False
@@ -400,7 +391,7 @@ class PendingHandshake(asyncio.Protocol):
             self._wait_for_turn()
             return
         try:
-            self._hello_complete = is_whole(self._buffer)
+            is_complete = is_whole(self._buffer)
         except NotTlsError as error:
             if self._allow_plain:
                 self._accept_plain()
@@ -412,16 +403,14 @@ class PendingHandshake(asyncio.Protocol):
         if len(self._buffer) > limits.TLS_HANDSHAKE_BYTES:
             count_closed("tls_handshake_size")
             self.refuse(f"tls: {len(self._buffer)} bytes before the handshake")
-        elif self._hello_complete:
+        elif is_complete:
             self._queue.can_proceed(self)  # reading continues, to notice a client that gives up meanwhile
 
     def eof_received(self) -> bool:
-        """Refuse the connection, because the client closed it."""
         self.refuse("EOF", by_client=True)
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Refuse the connection, because it is lost."""
         if exc is not None:
             self.refuse(f"read tcp {self.endpoints()}: {explain(exc, server_side=True)}", by_client=True)
         else:
@@ -502,7 +491,6 @@ class PendingHandshake(asyncio.Protocol):
             self.refuse(f"read tcp {self.endpoints()}: i/o timeout")
 
     def extra_info(self, name: str) -> object:
-        """Return what the transport knows."""
         return None if self._transport is None else self._transport.get_extra_info(name)
 
     def quiet_since(self) -> float:
@@ -513,18 +501,13 @@ class PendingHandshake(asyncio.Protocol):
         return False
 
     def idle_bytes(self) -> int:
-        """Return an estimate of the memory that no pool counts."""
         return SILENT_BYTES + len(self._buffer)  # the queue bounds the handshakes that have begun
-
-    def evict(self) -> None:
-        self.drop()
 
     def endpoints(self) -> str:
         """Return our address and the client's, as in Go's errors."""
-        own = None if self._transport is None else self._transport.get_extra_info("sockname")
-        return f"{format_remote_address(own)}->{self._address}"
+        return f"{format_remote_address(self.extra_info('sockname'))}->{self._address}"
 
-    def drop(self) -> None:
+    def evict(self) -> None:
         """Cut the connection without logging it."""
         if self._leave() and self._transport is not None:
             self._transport.abort()
@@ -592,9 +575,7 @@ class PendingHandshake(asyncio.Protocol):
         elif certificates and tls.check_addresses and self._address != UNIX_CLIENT:
             transport.pause_reading()
             host, _ = split_host_port(self._address)
-            task = asyncio.get_running_loop().create_task(self._check_address(certificates[0], host))
-            self._address_check = task
-            self._queue.spawn(task)
+            self._address_check = self._queue.spawn(self._check_address(certificates[0], host))
         else:
             self._accept()
 
@@ -629,11 +610,9 @@ class PendingHandshake(asyncio.Protocol):
                 self.refuse(refusal)
                 return
         self._leave()
-        ssl_context = channel.context
-        known: dict[str, object] = {EXTRA_INFO: None}
-        known[CERTIFICATE_NAME] = self._certificates[0].common_name if self._certificates else None
-        if isinstance(ssl_context, ServerContext) and ssl_context.names_users and self._certificates:
-            known[EXTRA_INFO] = self._certificates[0].common_name
+        name = self._certificates[0].common_name if self._certificates else None
+        names_user = isinstance(channel.context, ServerContext) and channel.context.names_users
+        known = {EXTRA_INFO: name if names_user else None, CERTIFICATE_NAME: name}
         on_lost = self._queue.tls.admit(transport, self._certificates, self._address.rsplit(":", 1)[0])
         lane = lanes().priority if self._queue.endpoint == "peer" else lanes().input
         TlsTransport(transport, channel, known, lane, on_lost).start(self._queue.make_protocol())

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvorum.base.golang import quote
-from kvorum.net.tls.info import TlsError
+from kvorum.net.tls.info import TlsError, TlsInfo
 
 CIPHER_SUITES: Final = {
     "TLS_RSA_WITH_RC4_128_SHA": "RC4-SHA",
@@ -66,10 +66,14 @@ def check_versions(lowest: str, highest: str, suites: Sequence[str]) -> None:
         raise TlsError("cipher suites cannot be configured when only TLS1.3 is enabled")
 
 
-def set_versions(context: ssl.SSLContext, lowest: str, highest: str) -> None:
-    """Limit a context to versions that `check_versions` has accepted. TLS 1.2 is the minimum."""
-    context.minimum_version = _VERSIONS.get(lowest, ssl.TLSVersion.TLSv1_2)
-    context.maximum_version = _VERSIONS.get(highest, ssl.TLSVersion.MAXIMUM_SUPPORTED)
+def restrict(context: ssl.SSLContext, info: TlsInfo) -> None:
+    """Limit a context to the versions and suites in ``info``. TLS 1.2 is the minimum. Raises TlsError."""
+    check_cipher_suites(info.cipher_suites)
+    check_versions(info.min_version, info.max_version, info.cipher_suites)
+    context.minimum_version = _VERSIONS.get(info.min_version, ssl.TLSVersion.TLSv1_2)
+    context.maximum_version = _VERSIONS.get(info.max_version, ssl.TLSVersion.MAXIMUM_SUPPORTED)
+    if info.cipher_suites:
+        set_cipher_suites(context, info.cipher_suites)
 
 
 def set_cipher_suites(context: ssl.SSLContext, suites: Sequence[str]) -> None:

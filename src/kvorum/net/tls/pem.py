@@ -28,8 +28,6 @@ _LINE_BYTES: Final = 64
 
 @final
 class Block(NamedTuple):
-    """One certificate, key or other part of a file."""
-
     kind: str
     der: bytes
 

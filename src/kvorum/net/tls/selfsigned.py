@@ -31,11 +31,9 @@ def self_signed(info: TlsInfo, directory: Path, hosts: Sequence[str], years: int
     """Return ``info`` with the certificate in a directory. If there is no complete one, create it.
 
     Args:
-        info: the other options of the port.
         directory: an existing directory that only its owner may enter.
         hosts: the names and addresses that the certificate is valid for.
         years: how long it is valid, in years of 365 days.
-        log: for messages in etcd's words.
 
     Raises:
         TlsError: ``years`` is not positive, or the files cannot be written.

@@ -20,7 +20,7 @@ from kvorum.runtime.scheduler import Lane
 class TlsTransport(asyncio.Protocol):
     """The transport of an application protocol, on top of a connection whose handshake is complete.
 
-    It has the methods of ``asyncio.Transport``, but not this base class: a compiled class can have only one.
+    It has the needed methods of ``asyncio.Transport``, but not that base: a compiled class can have only one.
     """
 
     __slots__ = (
@@ -57,7 +57,6 @@ class TlsTransport(asyncio.Protocol):
     # --- what the connection calls ------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        """Decrypt and deliver bytes."""
         if not self._closing:
             self._channel.add(data)
             self._reading.received()
@@ -69,7 +68,6 @@ class TlsTransport(asyncio.Protocol):
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Tell the application protocol once that the connection is lost."""
         if not self._lost:
             self._lost = self._closing = True
             if self._on_lost is not None:
@@ -81,19 +79,16 @@ class TlsTransport(asyncio.Protocol):
                 protocol.connection_lost(exc or self._failure)
 
     def pause_writing(self) -> None:
-        """Pause the protocol, because the connection's buffer is full."""
         if self._protocol is not None:
             self._protocol.pause_writing()
 
     def resume_writing(self) -> None:
-        """Resume the protocol, because the buffer has drained."""
         if self._protocol is not None:
             self._protocol.resume_writing()
 
     # --- what the application protocol calls ----------------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Encrypt and send bytes."""
         if self._closing or not data:
             return
         try:
@@ -131,7 +126,6 @@ class TlsTransport(asyncio.Protocol):
         self._transport.abort()
 
     def is_closing(self) -> bool:
-        """Return whether the connection is closed or closing."""
         return self._closing or self._transport.is_closing()
 
     def pause_reading(self) -> None:
@@ -139,9 +133,6 @@ class TlsTransport(asyncio.Protocol):
 
     def resume_reading(self) -> None:
         self._reading.resume()
-
-    def is_reading(self) -> bool:
-        return self._transport.is_reading()
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         """Set the limits of the write buffer, in encrypted bytes."""
@@ -151,29 +142,17 @@ class TlsTransport(asyncio.Protocol):
         """Return the size of the write buffer, in encrypted bytes."""
         return self._transport.get_write_buffer_size()
 
-    def get_write_buffer_limits(self) -> tuple[int, int]:
-        return self._transport.get_write_buffer_limits()
-
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         self._protocol = cast("asyncio.Protocol", protocol)
 
-    def get_protocol(self) -> asyncio.BaseProtocol:
-        assert self._protocol is not None, "`start` was called"
-        return self._protocol
-
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Return information about the session (``ssl_object``, ``peercert``, ...) or the connection."""
-        session = self._channel.session
+        """Return information about the session (``ssl_object``, ``sslcontext``, ...) or the connection."""
         if name in self._session_info:
             return self._session_info[name]
         if name == "ssl_object":
-            return session
+            return self._channel.session
         if name == "sslcontext":
             return self._channel.context
-        if name == "peercert":
-            return session.getpeercert()
-        if name == "cipher":
-            return session.cipher()
         return self._transport.get_extra_info(name, default)
 
     def _deliver_records(self) -> bool:

@@ -38,7 +38,6 @@ class CertificateExpiry(NamedTuple):
 
     @property
     def lifetime_seconds(self) -> int:
-        """The length of the validity period."""
         return max(self.end_seconds - self.begin_seconds, 0)
 
     @property

@@ -70,7 +70,6 @@ class ExpiryMonitor:
         self.check(time.time())
 
     async def reload(self) -> None:
-        """Load the files that have changed."""
         await asyncio.gather(*(source.fresh() for source in self._sources))
 
     def certificates(self, now: float) -> list[CertificateExpiry]:

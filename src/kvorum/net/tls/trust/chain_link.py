@@ -87,7 +87,6 @@ class ChainLink:
         )
 
     def extension[Extension: x509.ExtensionType](self, kind: type[Extension]) -> Extension | None:
-        """Return the extension of this class, or None."""
         return cast("Extension | None", self.extensions.get(kind.oid))
 
     @cached_property

@@ -17,7 +17,6 @@ _NOT_IN_URI: Final = re.compile(r"[\x00-\x1f\x7f]|%(?![0-9a-fA-F]{2})|^:")
 
 
 def all_of(constraints: x509.NameConstraints) -> list[x509.GeneralName]:
-    """Return the permitted and the excluded names."""
     return [*(constraints.permitted_subtrees or ()), *(constraints.excluded_subtrees or ())]
 
 
