@@ -5,7 +5,6 @@ import base64
 import contextlib
 import ssl
 import subprocess
-from dataclasses import replace
 from pathlib import Path
 
 import dns.resolver
@@ -113,7 +112,7 @@ MATCHING = [
 def test_hosts_of_a_certificate(hosts: list[str], asked: str, expected: bool, tmp_path: Path) -> None:
     pair = Authority(tmp_path).issue("x", hosts=hosts)
     certificate = Certificate.parse(pair.certificate.public_bytes(Encoding.DER))
-    assert certificate.is_for(asked) == expected
+    assert (not certificate.mismatch(asked)) == expected
     assert bool(certificate.mismatch(asked)) != expected
 
 
@@ -268,7 +267,7 @@ def test_an_empty_authority_file_is_accepted_only_if_nothing_is_verified(tmp_pat
     info = TlsInfo(str(pair.cert), str(pair.key), trusted_ca_file=str(tmp_path / "empty"))
     with pytest.raises(TlsError, match="empty: the file is empty"):
         client_context(info)
-    assert client_context(replace(info, self_signed=True)).cert_store_stats()["x509"] == 0
+    assert client_context(info._replace(self_signed=True)).cert_store_stats()["x509"] == 0
     with pytest.raises(TlsError, match="x509: malformed certificate"):
         server_context(TlsInfo(str(pair.cert), str(pair.key), trusted_ca_file=str(tmp_path / "broken")))
 

@@ -225,7 +225,7 @@ class CallConnection(asyncio.Protocol):
         raise AssertionError(_ABSTRACT)
 
     def extra_info(self, name: str) -> Any:
-        """Return what the transport knows (``peercert``, ``ssl_object``...), or None."""
+        """Return what the transport knows (``peername``, ``ssl_object``...), or None."""
         raise AssertionError(_ABSTRACT)
 
     def hold(self, size: int) -> bool:

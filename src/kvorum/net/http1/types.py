@@ -49,7 +49,7 @@ class Exchange(Protocol):
         """Return the next piece of a streamed body, or b"" at its end."""
 
     def extra_info(self, name: str) -> Any:
-        """Return what the transport knows (``peername``, ``ssl_object``, ``peercert``...), or None."""
+        """Return what the transport knows (``peername``, ``ssl_object``...), or None."""
 
     def take_over(self, request: HttpRequest, protocol: asyncio.Protocol) -> bool:
         """Hand the connection to another protocol. Returns False if bytes of the client were lost."""
@@ -232,7 +232,7 @@ class HttpRequest(CallRecord):
         return format_remote_address(self._exchange.extra_info("peername"))
 
     def extra_info(self, name: str) -> Any:
-        """Return what the transport knows (``peername``, ``ssl_object``, ``peercert``...), or None."""
+        """Return what the transport knows (``peername``, ``ssl_object``...), or None."""
         return self._exchange.extra_info(name)
 
     def respond(self, response: HttpResponse) -> None:

@@ -1,18 +1,16 @@
 """The parts of a peer's certificate that the rules need."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final, final
+from typing import final
 
 lazy from cryptography import x509
 
 from kvorum.base.golang import quote
 from kvorum.net.tls import hosts
 from kvorum.net.tls.expiry.dates import CertificateExpiry, expiry_of_parsed
-from kvorum.net.tls.parsing import load_certificate
-
-CACHED_CERTIFICATES: Final = 64
-"""Parsed certificates that are kept, because a client's connections all show the same. No verdict is kept."""
+from kvorum.net.tls.parsing import CACHED_CERTIFICATES, load_certificate
 
 
 @final
@@ -44,21 +42,15 @@ class Certificate:
         common_name = str(names[-1].value) if names else ""
         dns_names: tuple[str, ...] = ()
         addresses: tuple[str, ...] = ()
-        try:
+        with suppress(x509.ExtensionNotFound):
             found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
             dns_names = tuple(found.get_values_for_type(x509.DNSName))
             addresses = tuple(str(one) for one in found.get_values_for_type(x509.IPAddress))
-        except x509.ExtensionNotFound:
-            pass
         expiry = expiry_of_parsed(certificate)
         return Certificate(certificate.serial_number, common_name, dns_names, addresses, expiry)
 
-    def is_for(self, host: str) -> bool:
-        """Return whether the certificate names a host: a DNS name, or an IP address (in brackets or not)."""
-        return not self.mismatch(host)
-
     def mismatch(self, host: str) -> str:
-        """Return why the certificate does not name a host, in Go's words, or "" if it does."""
+        """Return why the certificate does not name a host or IP address, in Go's words, or "" if it does."""
         return hosts.mismatch(self.dns_names, self.addresses, host)
 
     @property

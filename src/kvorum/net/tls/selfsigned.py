@@ -12,7 +12,6 @@ import ipaddress
 import os
 import ssl
 from collections.abc import Sequence
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
@@ -32,11 +31,9 @@ def self_signed(info: TlsInfo, directory: Path, hosts: Sequence[str], years: int
     """Return ``info`` with the certificate in a directory. If there is no complete one, create it.
 
     Args:
-        info: the other options of the port.
         directory: an existing directory that only its owner may enter.
         hosts: the names and addresses that the certificate is valid for.
         years: how long it is valid, in years of 365 days.
-        log: for messages in etcd's words.
 
     Raises:
         TlsError: ``years`` is not positive, or the files cannot be written.
@@ -52,8 +49,7 @@ def self_signed(info: TlsInfo, directory: Path, hosts: Sequence[str], years: int
         except OSError as error:
             log.warn("cannot cert file", path=cert_path, error=error)
             raise TlsError(f"open {error.filename}: {(error.strerror or str(error)).lower()}") from error
-    return replace(
-        info,
+    return info._replace(
         cert_file=cert_path,
         key_file=key_path,
         client_cert_file=cert_path,
