@@ -6,7 +6,8 @@ Names, types and labels are those of ``tests/facts/metrics.csv``, because users'
 on them. A test compares both, and the buckets with a scrape of etcd. The help texts are Kvorum's own.
 """
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
 COUNTER: Final = "counter"
@@ -16,8 +17,6 @@ HISTOGRAM: Final = "histogram"
 
 @dataclass(frozen=True)
 class Metric:
-    """The description of one metric."""
-
     name: str
     type: str
     """COUNTER, GAUGE or HISTOGRAM."""
@@ -51,593 +50,402 @@ _DB_PAUSE_MS: Final = _doubling(1, 13)
 _COMPACTION_MS: Final = _doubling(100, 14)
 
 _HANDLING_SECONDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+_METHOD: Final = ("grpc_method", "grpc_service", "grpc_type")
 
-_METRICS: Final = (
-    Metric(
-        "etcd_cluster_version",
-        GAUGE,
-        "The cluster version, as a label; always 1.",
-        labels=("cluster_version",),
-    ),
-    Metric("etcd_debugging_auth_revision", GAUGE, "Revision of the users, roles and permissions."),
-    Metric(
+
+def _counter(name: str, text: str, *labels: str) -> Metric:
+    return Metric(name, COUNTER, text, labels)
+
+
+def _gauge(name: str, text: str, *labels: str) -> Metric:
+    return Metric(name, GAUGE, text, labels)
+
+
+def _histogram(name: str, text: str, buckets: tuple[float, ...], *labels: str) -> Metric:
+    return Metric(name, HISTOGRAM, text, labels, buckets)
+
+
+_OF_3_5: Final = (
+    _gauge("etcd_cluster_version", "The cluster version, as a label; always 1.", "cluster_version"),
+    _gauge("etcd_debugging_auth_revision", "Revision of the users, roles and permissions."),
+    _histogram(
         "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
-        HISTOGRAM,
         "Time a database commit spent merging pages.",
-        buckets=_DISK_SECONDS,
+        _DISK_SECONDS,
     ),
-    Metric(
+    _histogram(
         "etcd_debugging_disk_backend_commit_spill_duration_seconds",
-        HISTOGRAM,
         "Time a database commit spent splitting and placing pages.",
-        buckets=_DISK_SECONDS,
+        _DISK_SECONDS,
     ),
-    Metric(
+    _histogram(
         "etcd_debugging_disk_backend_commit_write_duration_seconds",
-        HISTOGRAM,
         "Time a database commit spent writing and syncing pages.",
-        buckets=_DISK_SECONDS,
+        _DISK_SECONDS,
     ),
-    Metric("etcd_debugging_lease_granted_total", COUNTER, "Leases granted."),
-    Metric("etcd_debugging_lease_renewed_total", COUNTER, "Leases renewed by this member as leader."),
-    Metric("etcd_debugging_lease_revoked_total", COUNTER, "Leases revoked."),
-    Metric(
-        "etcd_debugging_lease_ttl_total",
-        HISTOGRAM,
-        "Time to live of leases, in seconds, as granted.",
-        buckets=_LEASE_SECONDS,
+    _counter("etcd_debugging_lease_granted_total", "Leases granted."),
+    _counter("etcd_debugging_lease_renewed_total", "Leases renewed by this member as leader."),
+    _counter("etcd_debugging_lease_revoked_total", "Leases revoked."),
+    _histogram(
+        "etcd_debugging_lease_ttl_total", "Time to live of leases, in seconds, as granted.", _LEASE_SECONDS
     ),
-    Metric(
-        "etcd_debugging_mvcc_compact_revision", GAUGE, "Revision of the last compaction, -1 before the first."
-    ),
-    Metric("etcd_debugging_mvcc_current_revision", GAUGE, "Revision of the last change to the key space."),
-    Metric("etcd_debugging_mvcc_db_compaction_keys_total", COUNTER, "Key revisions removed by compactions."),
-    Metric(
+    _gauge("etcd_debugging_mvcc_compact_revision", "Revision of the last compaction, -1 before the first."),
+    _gauge("etcd_debugging_mvcc_current_revision", "Revision of the last change to the key space."),
+    _counter("etcd_debugging_mvcc_db_compaction_keys_total", "Key revisions removed by compactions."),
+    _gauge(
         "etcd_debugging_mvcc_db_compaction_last",
-        GAUGE,
         "Unix time at which the last compaction ended; 0 before the first.",
     ),
-    Metric(
+    _histogram(
         "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
-        HISTOGRAM,
         "Time for which one slice of a database compaction blocked other work.",
-        buckets=_DB_PAUSE_MS,
+        _DB_PAUSE_MS,
     ),
-    Metric(
+    _histogram(
         "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
-        HISTOGRAM,
         "Time a database compaction took from start to end.",
-        buckets=_COMPACTION_MS,
+        _COMPACTION_MS,
     ),
-    Metric(
-        "etcd_debugging_mvcc_db_total_size_in_bytes",
-        GAUGE,
-        "Size of the database file (name before etcd 3.4, which some dashboards use).",
-        since="3.0",
-    ),
-    Metric("etcd_debugging_mvcc_events_total", COUNTER, "Events sent to watchers."),
-    Metric(
+    _counter("etcd_debugging_mvcc_events_total", "Events sent to watchers."),
+    _histogram(
         "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
-        HISTOGRAM,
         "Time for which a compaction of the key index blocked other work.",
-        buckets=_INDEX_PAUSE_MS,
+        _INDEX_PAUSE_MS,
     ),
-    Metric("etcd_debugging_mvcc_keys_total", GAUGE, "Keys that exist."),
-    Metric("etcd_debugging_mvcc_pending_events_total", GAUGE, "Events waiting to be sent to watchers."),
-    Metric("etcd_debugging_mvcc_range_total", COUNTER, "Ranges read (old name of etcd_mvcc_range_total)."),
-    Metric("etcd_debugging_mvcc_slow_watcher_total", GAUGE, "Watchers that are behind the key space."),
-    Metric("etcd_debugging_mvcc_total_put_size_in_bytes", GAUGE, "Bytes of keys and values put."),
-    Metric("etcd_debugging_mvcc_watch_stream_total", GAUGE, "Watch streams that are open."),
-    Metric("etcd_debugging_mvcc_watcher_total", GAUGE, "Watchers that exist."),
-    Metric("etcd_debugging_server_lease_expired_total", COUNTER, "Leases that expired."),
-    Metric(
-        "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
-        HISTOGRAM,
-        "Time handling a request to create or cancel a watch, or for progress, took.",
-        buckets=_DISK_SECONDS,
-        since="3.6",
-    ),
-    Metric(
-        "etcd_debugging_server_watch_send_loop_progress_duration_seconds",
-        HISTOGRAM,
-        "Time queuing the periodic progress notifications that were due took.",
-        buckets=_DISK_SECONDS,
-        since="3.6",
-    ),
-    Metric(
-        "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",
-        HISTOGRAM,
-        "Time writing events to one client took.",
-        buckets=_DISK_SECONDS,
-        since="3.6",
-    ),
-    Metric(
-        "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
-        HISTOGRAM,
-        "The same time, divided by the number of responses.",
-        buckets=_DISK_SECONDS,
-        since="3.6",
-    ),
-    Metric(
+    _gauge("etcd_debugging_mvcc_keys_total", "Keys that exist."),
+    _gauge("etcd_debugging_mvcc_pending_events_total", "Events waiting to be sent to watchers."),
+    _counter("etcd_debugging_mvcc_range_total", "Ranges read (old name of etcd_mvcc_range_total)."),
+    _gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are behind the key space."),
+    _gauge("etcd_debugging_mvcc_total_put_size_in_bytes", "Bytes of keys and values put."),
+    _gauge("etcd_debugging_mvcc_watch_stream_total", "Watch streams that are open."),
+    _gauge("etcd_debugging_mvcc_watcher_total", "Watchers that exist."),
+    _counter("etcd_debugging_server_lease_expired_total", "Leases that expired."),
+    _histogram(
         "etcd_debugging_snap_save_marshalling_duration_seconds",
-        HISTOGRAM,
         "Time spent encoding a snapshot.",
-        buckets=_DISK_SECONDS,
+        _DISK_SECONDS,
     ),
-    Metric(
-        "etcd_debugging_snap_save_total_duration_seconds",
-        HISTOGRAM,
-        "Total time to save a snapshot.",
-        buckets=_DISK_SECONDS,
+    _histogram(
+        "etcd_debugging_snap_save_total_duration_seconds", "Total time to save a snapshot.", _DISK_SECONDS
     ),
-    Metric("etcd_debugging_store_expires_total", COUNTER, "Keys of the v2 store that expired."),
-    Metric(
-        "etcd_debugging_store_reads_total",
-        COUNTER,
-        "Reads of the v2 store by kind, on this member.",
-        labels=("action",),
-    ),
-    Metric("etcd_debugging_store_watch_requests_total", COUNTER, "Requests to watch the v2 store."),
-    Metric("etcd_debugging_store_watchers", GAUGE, "Waiting watchers of the v2 store."),
-    Metric(
+    _counter("etcd_debugging_store_expires_total", "Keys of the v2 store that expired."),
+    _counter("etcd_debugging_store_reads_total", "Reads of the v2 store by kind, on this member.", "action"),
+    _counter("etcd_debugging_store_watch_requests_total", "Requests to watch the v2 store."),
+    _gauge("etcd_debugging_store_watchers", "Waiting watchers of the v2 store."),
+    _counter(
         "etcd_debugging_store_writes_total",
-        COUNTER,
         "Writes to the v2 store by kind, as seen by this member.",
-        labels=("action",),
+        "action",
     ),
-    Metric(
-        "etcd_disk_backend_commit_duration_seconds",
-        HISTOGRAM,
-        "Time a database commit took.",
-        buckets=_DISK_SECONDS,
-    ),
-    Metric(
-        "etcd_disk_backend_defrag_duration_seconds",
-        HISTOGRAM,
-        "Time a defragmentation took.",
-        buckets=_DEFRAG_SECONDS,
-    ),
-    Metric(
+    _histogram("etcd_disk_backend_commit_duration_seconds", "Time a database commit took.", _DISK_SECONDS),
+    _histogram("etcd_disk_backend_defrag_duration_seconds", "Time a defragmentation took.", _DEFRAG_SECONDS),
+    _histogram(
         "etcd_disk_backend_snapshot_duration_seconds",
-        HISTOGRAM,
         "Time sending a snapshot of the database took.",
-        buckets=_SNAPSHOT_SECONDS,
+        _SNAPSHOT_SECONDS,
     ),
-    Metric("etcd_disk_defrag_inflight", GAUGE, "1 while the database is being defragmented, else 0."),
-    Metric(
-        "etcd_disk_wal_fsync_duration_seconds",
-        HISTOGRAM,
-        "Time one sync of the write-ahead log took.",
-        buckets=_DISK_SECONDS,
+    _gauge("etcd_disk_defrag_inflight", "1 while the database is being defragmented, else 0."),
+    _histogram(
+        "etcd_disk_wal_fsync_duration_seconds", "Time one sync of the write-ahead log took.", _DISK_SECONDS
     ),
-    Metric(
-        "etcd_disk_wal_write_duration_seconds",
-        HISTOGRAM,
-        "Time one write to the write-ahead log took, without its sync.",
-        buckets=_DISK_SECONDS,
-        since="3.6",
-    ),
-    Metric("etcd_disk_wal_write_bytes_total", GAUGE, "Bytes written to the write-ahead log."),
-    Metric("etcd_grpc_proxy_cache_hits_total", GAUGE, "Always 0, because the gRPC proxy has no cache."),
-    Metric("etcd_grpc_proxy_cache_keys_total", GAUGE, "Always 0, because the gRPC proxy has no cache."),
-    Metric("etcd_grpc_proxy_cache_misses_total", GAUGE, "Serializable reads through the gRPC proxy."),
-    Metric(
+    _gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the write-ahead log."),
+    _gauge("etcd_grpc_proxy_cache_hits_total", "Always 0, because the gRPC proxy has no cache."),
+    _gauge("etcd_grpc_proxy_cache_keys_total", "Always 0, because the gRPC proxy has no cache."),
+    _gauge("etcd_grpc_proxy_cache_misses_total", "Serializable reads through the gRPC proxy."),
+    _counter(
         "etcd_grpc_proxy_events_coalescing_total",
-        COUNTER,
         "Events that the gRPC proxy sent to more than one client from one watch.",
     ),
-    Metric(
-        "etcd_grpc_proxy_watchers_coalescing_total",
-        GAUGE,
-        "Client watches that share one watch of the gRPC proxy.",
+    _gauge(
+        "etcd_grpc_proxy_watchers_coalescing_total", "Client watches that share one watch of the gRPC proxy."
     ),
-    Metric(
-        "etcd_proxy_dropped_total",
-        COUNTER,
-        "Requests to which no member behind the v2 proxy responded.",
-        labels=("method", "proxying_error"),
-        since="2.3",
-    ),
-    Metric(
-        "etcd_proxy_handled_total",
-        COUNTER,
-        "Requests that a member behind the v2 proxy responded to.",
-        labels=("code", "method"),
-        since="2.3",
-    ),
-    Metric(
-        "etcd_proxy_handling_duration_seconds",
-        HISTOGRAM,
-        "Response time of members, by method.",
-        labels=("method",),
-        buckets=_PROXY_SECONDS,
-        since="2.3",
-    ),
-    Metric(
-        "etcd_proxy_requests_total",
-        COUNTER,
-        "Requests to the v2 proxy.",
-        labels=("method",),
-        since="2.3",
-    ),
-    Metric("etcd_mvcc_db_open_read_transactions", GAUGE, "Read transactions open on the database."),
-    Metric("etcd_mvcc_db_total_size_in_bytes", GAUGE, "Size of the database file, free pages included."),
-    Metric("etcd_mvcc_db_total_size_in_use_in_bytes", GAUGE, "Bytes of the database file that hold data."),
-    Metric("etcd_mvcc_delete_total", COUNTER, "Deletes applied by this member."),
-    Metric(
-        "etcd_mvcc_hash_duration_seconds",
-        HISTOGRAM,
-        "Time hashing the whole database took.",
-        buckets=_HASH_SECONDS,
-    ),
-    Metric(
+    _gauge("etcd_mvcc_db_open_read_transactions", "Read transactions open on the database."),
+    _gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the database file, free pages included."),
+    _gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of the database file that hold data."),
+    _counter("etcd_mvcc_delete_total", "Deletes applied by this member."),
+    _histogram("etcd_mvcc_hash_duration_seconds", "Time hashing the whole database took.", _HASH_SECONDS),
+    _histogram(
         "etcd_mvcc_hash_rev_duration_seconds",
-        HISTOGRAM,
         "Time hashing the key space up to a revision took.",
-        buckets=_HASH_SECONDS,
+        _HASH_SECONDS,
     ),
-    Metric("etcd_mvcc_put_total", COUNTER, "Puts applied by this member."),
-    Metric("etcd_mvcc_range_total", COUNTER, "Ranges read by this member."),
-    Metric("etcd_mvcc_txn_total", COUNTER, "Transactions with more than one change applied by this member."),
-    Metric(
-        "etcd_network_active_peers",
-        GAUGE,
-        "1 while a peer can be reached, else 0.",
-        labels=("Local", "Remote"),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_client_grpc_received_bytes_total", COUNTER, "Message bytes received from gRPC clients."
-    ),
-    Metric("etcd_network_client_grpc_sent_bytes_total", COUNTER, "Message bytes sent to gRPC clients."),
-    Metric(
-        "etcd_network_disconnected_peers_total",
-        COUNTER,
-        "Times that a connection to a peer was lost.",
-        labels=("Local", "Remote"),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_known_peers",
-        GAUGE,
-        "1 for each member of the cluster, 0 for each removed one.",
-        labels=("Local", "Remote"),
-        since="3.6",
-    ),
-    Metric(
-        "etcd_network_peer_received_bytes_total",
-        COUNTER,
-        "Bytes received from peers.",
-        labels=("From",),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_peer_received_failures_total",
-        COUNTER,
-        "Invalid requests from peers.",
-        labels=("From",),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_peer_round_trip_time_seconds",
-        HISTOGRAM,
-        "Round-trip time of probes.",
-        labels=("To",),
-        buckets=_ROUND_TRIP_SECONDS,
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_peer_sent_bytes_total",
-        COUNTER,
-        "Bytes sent to peers.",
-        labels=("To",),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_peer_sent_failures_total",
-        COUNTER,
-        "Failures to send a message to a peer or to connect to it.",
-        labels=("To",),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_snapshot_receive_failures",
-        COUNTER,
-        "Snapshots that were not received completely.",
-        labels=("From",),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_snapshot_receive_inflights_total",
-        GAUGE,
-        "Snapshots that are being received.",
-        labels=("From",),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_snapshot_receive_success",
-        COUNTER,
-        "Snapshots received.",
-        labels=("From",),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_snapshot_receive_total_duration_seconds",
-        HISTOGRAM,
-        "Time to receive a snapshot.",
-        labels=("From",),
-        buckets=_DB_SAVE_SECONDS,
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_snapshot_send_failures",
-        COUNTER,
-        "Snapshots that were not sent completely.",
-        labels=("To",),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_snapshot_send_inflights_total",
-        GAUGE,
-        "Snapshots that are being sent.",
-        labels=("To",),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_snapshot_send_success",
-        COUNTER,
-        "Snapshots sent.",
-        labels=("To",),
-        clustered=True,
-    ),
-    Metric(
-        "etcd_network_snapshot_send_total_duration_seconds",
-        HISTOGRAM,
-        "Time to send a snapshot.",
-        labels=("To",),
-        buckets=_DB_SAVE_SECONDS,
-        clustered=True,
-    ),
-    Metric(
+    _counter("etcd_mvcc_put_total", "Puts applied by this member."),
+    _counter("etcd_mvcc_range_total", "Ranges read by this member."),
+    _counter("etcd_mvcc_txn_total", "Transactions with more than one change applied by this member."),
+    _counter("etcd_network_client_grpc_received_bytes_total", "Message bytes received from gRPC clients."),
+    _counter("etcd_network_client_grpc_sent_bytes_total", "Message bytes sent to gRPC clients."),
+    _histogram(
         "etcd_server_apply_duration_seconds",
-        HISTOGRAM,
         "Time applying one entry took, by API version, operation and outcome.",
-        labels=("op", "success", "version"),
-        buckets=_APPLY_SECONDS,
+        _APPLY_SECONDS,
+        "op",
+        "success",
+        "version",
     ),
-    Metric(
+    _counter(
         "etcd_server_client_requests_total",
-        COUNTER,
         "Client requests by call type and the API version that the client named.",
-        labels=("client_api_version", "type"),
+        "client_api_version",
+        "type",
     ),
-    Metric(
+    _gauge(
         "etcd_server_go_version",
-        GAUGE,
         "The language runtime that the server runs on, as a label; always 1.",
-        labels=("server_go_version",),
+        "server_go_version",
     ),
-    Metric("etcd_server_has_leader", GAUGE, "1 while this member knows a leader, else 0."),
-    Metric("etcd_server_health_failures", COUNTER, "Health checks that failed."),
-    Metric("etcd_server_health_success", COUNTER, "Health checks that succeeded."),
-    Metric(
-        "etcd_server_healthcheck",
-        GAUGE,
-        "Last result of each liveness and readiness check: 1 for success, else 0.",
-        labels=("name", "type"),
-        since="3.6",
-    ),
-    Metric(
-        "etcd_server_feature_enabled",
-        GAUGE,
-        "1 if the feature gate is on, else 0.",
-        labels=("name", "stage"),
-        since="3.6",
-    ),
-    Metric(
-        "etcd_server_healthchecks_total",
-        COUNTER,
-        "Liveness and readiness checks that ran, by result.",
-        labels=("name", "status", "type"),
-        since="3.6",
-    ),
-    Metric("etcd_server_heartbeat_send_failures_total", COUNTER, "Heartbeats that the leader sent too late."),
-    Metric(
-        "etcd_server_id",
-        GAUGE,
-        "This member's ID in hexadecimal, as a label; always 1.",
-        labels=("server_id",),
-    ),
-    Metric("etcd_server_is_leader", GAUGE, "1 while this member leads, else 0."),
-    Metric("etcd_server_is_learner", GAUGE, "1 while this member is a learner, else 0."),
-    Metric("etcd_server_leader_changes_seen_total", COUNTER, "Times that this member got a leader."),
-    Metric("etcd_server_learner_promote_successes", COUNTER, "Learners that this member promoted as leader."),
-    Metric("etcd_server_proposals_applied_total", GAUGE, "Index of the last log entry applied."),
-    Metric("etcd_server_proposals_committed_total", GAUGE, "Index of the last log entry committed."),
-    Metric("etcd_server_proposals_failed_total", COUNTER, "Proposals that failed on this member."),
-    Metric("etcd_server_proposals_pending", GAUGE, "Proposals that wait to be committed and applied."),
-    Metric("etcd_server_quota_backend_bytes", GAUGE, "Largest allowed size of the database."),
-    Metric(
+    _gauge("etcd_server_has_leader", "1 while this member knows a leader, else 0."),
+    _counter("etcd_server_health_failures", "Health checks that failed."),
+    _counter("etcd_server_health_success", "Health checks that succeeded."),
+    _counter("etcd_server_heartbeat_send_failures_total", "Heartbeats that the leader sent too late."),
+    _gauge("etcd_server_id", "This member's ID in hexadecimal, as a label; always 1.", "server_id"),
+    _gauge("etcd_server_is_leader", "1 while this member leads, else 0."),
+    _gauge("etcd_server_is_learner", "1 while this member is a learner, else 0."),
+    _counter("etcd_server_leader_changes_seen_total", "Times that this member got a leader."),
+    _counter("etcd_server_learner_promote_successes", "Learners that this member promoted as leader."),
+    _gauge("etcd_server_proposals_applied_total", "Index of the last log entry applied."),
+    _gauge("etcd_server_proposals_committed_total", "Index of the last log entry committed."),
+    _counter("etcd_server_proposals_failed_total", "Proposals that failed on this member."),
+    _gauge("etcd_server_proposals_pending", "Proposals that wait to be committed and applied."),
+    _gauge("etcd_server_quota_backend_bytes", "Largest allowed size of the database."),
+    _counter(
         "etcd_server_read_indexes_failed_total",
-        COUNTER,
         "Requests for a read index that failed because the leader changed.",
     ),
-    Metric(
-        "etcd_server_range_duration_seconds",
-        HISTOGRAM,
-        "Time reading a range took.",
-        labels=("success",),
-        buckets=_APPLY_SECONDS,
-        since="3.6",
-    ),
-    Metric(
-        "etcd_server_request_duration_seconds",
-        HISTOGRAM,
-        "Latency from the arrival of a request to its response.",
-        labels=("success", "type"),
-        buckets=_DISK_SECONDS,
-        since="3.6",
-    ),
-    Metric("etcd_server_slow_apply_total", COUNTER, "Entries that took too long to apply."),
-    Metric("etcd_server_slow_read_indexes_total", COUNTER, "Requests for a read index that timed out."),
-    Metric(
+    _counter("etcd_server_slow_apply_total", "Entries that took too long to apply."),
+    _counter("etcd_server_slow_read_indexes_total", "Requests for a read index that timed out."),
+    _gauge(
         "etcd_server_snapshot_apply_in_progress_total",
-        GAUGE,
         "1 while a snapshot from the leader is being applied, else 0.",
     ),
-    Metric(
-        "etcd_server_version",
-        GAUGE,
-        "The server's version, as a label; always 1.",
-        labels=("server_version",),
-    ),
-    Metric(
+    _gauge("etcd_server_version", "The server's version, as a label; always 1.", "server_version"),
+    _histogram(
         "etcd_snap_db_fsync_duration_seconds",
-        HISTOGRAM,
         "Time syncing a received database snapshot took.",
-        buckets=_DISK_SECONDS,
+        _DISK_SECONDS,
     ),
-    Metric(
+    _histogram(
         "etcd_snap_db_save_total_duration_seconds",
-        HISTOGRAM,
         "Total time to save a received database snapshot.",
-        buckets=_DB_SAVE_SECONDS,
+        _DB_SAVE_SECONDS,
     ),
-    Metric(
-        "etcd_snap_fsync_duration_seconds",
-        HISTOGRAM,
-        "Time syncing a snapshot file took.",
-        buckets=_DISK_SECONDS,
-    ),
-    Metric(
-        "grpc_server_handled_total",
-        COUNTER,
-        "Completed calls, by status code.",
-        labels=("grpc_code", "grpc_method", "grpc_service", "grpc_type"),
-    ),
-    Metric(
-        "grpc_server_handling_seconds",
-        HISTOGRAM,
-        "Time calls took, with --metrics=extensive.",
-        labels=("grpc_method", "grpc_service", "grpc_type"),
-        buckets=_HANDLING_SECONDS,
-        since="3.2",
-    ),
-    Metric(
-        "grpc_server_msg_received_total",
-        COUNTER,
-        "Messages received from clients.",
-        labels=("grpc_method", "grpc_service", "grpc_type"),
-    ),
-    Metric(
-        "grpc_server_msg_sent_total",
-        COUNTER,
-        "Messages sent to clients.",
-        labels=("grpc_method", "grpc_service", "grpc_type"),
-    ),
-    Metric(
-        "grpc_server_started_total",
-        COUNTER,
-        "Calls that have begun.",
-        labels=("grpc_method", "grpc_service", "grpc_type"),
-    ),
-    Metric(
-        "kvorum_admissions_total",
-        COUNTER,
-        "Membership changes that this leader has made for members that join by themselves.",
-        ("step",),
-        since="",
-    ),
-    Metric("kvorum_fault_tolerance", GAUGE, "Voters that may still fail, in this member's view.", since=""),
-    Metric(
-        "kvorum_peer_link_broken",
-        GAUGE,
-        "1 while a running voter has no working connection to another, else 0.",
-        ("From", "To"),
-        since="",
-    ),
-    Metric("kvorum_auto_repair_enabled", GAUGE, "1 if the member has --auto-repair, else 0.", since=""),
-    Metric("kvorum_member_joining", GAUGE, "1 while the member joins by itself, until it votes.", since=""),
-    Metric("kvorum_recent_repairs", GAUGE, "Automatic repairs of the member within a day.", since=""),
-    Metric("kvorum_set_aside_bytes", GAUGE, "Size of the former files that the member keeps.", since=""),
-    Metric(
-        "kvorum_build_info",
-        GAUGE,
-        "The release of Kvorum, and its commit if that is known, as labels; always 1.",
-        ("commit", "version"),
-        since="",
-    ),
-    Metric(
-        "kvorum_certificate_expiry_timestamp_seconds",
-        GAUGE,
-        "When each loaded certificate, CA and revocation list expires.",
-        ("kind", "position", "use"),
-        since="",
-    ),
-    Metric(
-        "kvorum_client_certificate_expiry_timestamp_seconds",
-        GAUGE,
-        "The earliest expiry among the certificates of connected clients; absent without any.",
-        since="",
-    ),
-    Metric(
-        "kvorum_closed_connections_total",
-        COUNTER,
-        "Connections that a limit has closed.",
-        ("limit",),
-        since="",
-    ),
-    Metric(
-        "kvorum_refusals_total",
-        COUNTER,
-        "Connections, tokens and passwords that the member has refused.",
-        ("port", "reason"),
-        since="",
-    ),
-    Metric("kvorum_problem", GAUGE, "1 while a job of the member fails; see doctor.", ("kind",), since=""),
-    Metric("kvorum_history_revisions", GAUGE, "Revisions since the last compaction.", since=""),
-    Metric("kvorum_history_seconds", GAUGE, "Age of the oldest uncompacted change (0 if unknown).", since=""),
-    Metric("kvorum_quota_alarm", GAUGE, "1 while the cluster has a NOSPACE alarm.", since=""),
-    Metric("kvorum_quota_used_bytes", GAUGE, "Bytes of data that count towards the quota.", since=""),
-    Metric("kvorum_memory_budget_bytes", GAUGE, "Memory for all pools of buffers and queues.", since=""),
-    Metric(
-        "kvorum_memory_pool_closed_connections_total",
-        COUNTER,
-        "Connections closed because a pool was full.",
-        ("pool",),
-        since="",
-    ),
-    Metric(
-        "kvorum_memory_pool_limit_bytes",
-        GAUGE,
-        "A pool's share of the budget, plus what it may borrow at present.",
-        ("pool",),
-        since="",
-    ),
-    Metric("kvorum_memory_pool_used_bytes", GAUGE, "Memory that a pool holds.", ("pool",), since=""),
-    Metric("os_fd_limit", GAUGE, "File descriptors that the process may have open."),
-    Metric("os_fd_used", GAUGE, "File descriptors that the process has open."),
-    Metric("process_cpu_seconds_total", COUNTER, "CPU time spent, user and system, in seconds."),
-    Metric("process_max_fds", GAUGE, "File descriptors that the process may have open."),
-    Metric(
-        "process_network_receive_bytes_total",
-        COUNTER,
-        "Bytes that the process's network namespace has received.",
-        since="3.6",
-    ),
-    Metric(
-        "process_network_transmit_bytes_total",
-        COUNTER,
-        "Bytes that the process's network namespace has sent.",
-        since="3.6",
-    ),
-    Metric("process_open_fds", GAUGE, "File descriptors that the process has open."),
-    Metric("process_resident_memory_bytes", GAUGE, "Resident memory."),
-    Metric("process_start_time_seconds", GAUGE, "When the process started, in Unix seconds."),
-    Metric("process_virtual_memory_bytes", GAUGE, "Virtual memory."),
-    Metric("process_virtual_memory_max_bytes", GAUGE, "Virtual memory that the process may have."),
-    Metric("promhttp_metric_handler_requests_in_flight", GAUGE, "Scrapes in progress."),
-    Metric("promhttp_metric_handler_requests_total", COUNTER, "Answered scrapes, by status.", ("code",)),
+    _histogram("etcd_snap_fsync_duration_seconds", "Time syncing a snapshot file took.", _DISK_SECONDS),
+    _counter("grpc_server_handled_total", "Completed calls, by status code.", "grpc_code", *_METHOD),
+    _counter("grpc_server_msg_received_total", "Messages received from clients.", *_METHOD),
+    _counter("grpc_server_msg_sent_total", "Messages sent to clients.", *_METHOD),
+    _counter("grpc_server_started_total", "Calls that have begun.", *_METHOD),
+    _gauge("os_fd_limit", "File descriptors that the process may have open."),
+    _gauge("os_fd_used", "File descriptors that the process has open."),
+    _counter("process_cpu_seconds_total", "CPU time spent, user and system, in seconds."),
+    _gauge("process_max_fds", "File descriptors that the process may have open."),
+    _gauge("process_open_fds", "File descriptors that the process has open."),
+    _gauge("process_resident_memory_bytes", "Resident memory."),
+    _gauge("process_start_time_seconds", "When the process started, in Unix seconds."),
+    _gauge("process_virtual_memory_bytes", "Virtual memory."),
+    _gauge("process_virtual_memory_max_bytes", "Virtual memory that the process may have."),
+    _gauge("promhttp_metric_handler_requests_in_flight", "Scrapes in progress."),
+    _counter("promhttp_metric_handler_requests_total", "Answered scrapes, by status.", "code"),
 )
 
-CATALOGUE: Final = {metric.name: metric for metric in _METRICS}
+_CLUSTERED: Final = (
+    _gauge("etcd_network_active_peers", "1 while a peer can be reached, else 0.", "Local", "Remote"),
+    _counter(
+        "etcd_network_disconnected_peers_total",
+        "Times that a connection to a peer was lost.",
+        "Local",
+        "Remote",
+    ),
+    _counter("etcd_network_peer_received_bytes_total", "Bytes received from peers.", "From"),
+    _counter("etcd_network_peer_received_failures_total", "Invalid requests from peers.", "From"),
+    _histogram(
+        "etcd_network_peer_round_trip_time_seconds", "Round-trip time of probes.", _ROUND_TRIP_SECONDS, "To"
+    ),
+    _counter("etcd_network_peer_sent_bytes_total", "Bytes sent to peers.", "To"),
+    _counter(
+        "etcd_network_peer_sent_failures_total",
+        "Failures to send a message to a peer or to connect to it.",
+        "To",
+    ),
+    _counter(
+        "etcd_network_snapshot_receive_failures", "Snapshots that were not received completely.", "From"
+    ),
+    _gauge("etcd_network_snapshot_receive_inflights_total", "Snapshots that are being received.", "From"),
+    _counter("etcd_network_snapshot_receive_success", "Snapshots received.", "From"),
+    _histogram(
+        "etcd_network_snapshot_receive_total_duration_seconds",
+        "Time to receive a snapshot.",
+        _DB_SAVE_SECONDS,
+        "From",
+    ),
+    _counter("etcd_network_snapshot_send_failures", "Snapshots that were not sent completely.", "To"),
+    _gauge("etcd_network_snapshot_send_inflights_total", "Snapshots that are being sent.", "To"),
+    _counter("etcd_network_snapshot_send_success", "Snapshots sent.", "To"),
+    _histogram(
+        "etcd_network_snapshot_send_total_duration_seconds",
+        "Time to send a snapshot.",
+        _DB_SAVE_SECONDS,
+        "To",
+    ),
+)
+
+_OF_3_6: Final = (
+    _histogram(
+        "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
+        "Time handling a request to create or cancel a watch, or for progress, took.",
+        _DISK_SECONDS,
+    ),
+    _histogram(
+        "etcd_debugging_server_watch_send_loop_progress_duration_seconds",
+        "Time queuing the periodic progress notifications that were due took.",
+        _DISK_SECONDS,
+    ),
+    _histogram(
+        "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",
+        "Time writing events to one client took.",
+        _DISK_SECONDS,
+    ),
+    _histogram(
+        "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
+        "The same time, divided by the number of responses.",
+        _DISK_SECONDS,
+    ),
+    _histogram(
+        "etcd_disk_wal_write_duration_seconds",
+        "Time one write to the write-ahead log took, without its sync.",
+        _DISK_SECONDS,
+    ),
+    _gauge(
+        "etcd_network_known_peers",
+        "1 for each member of the cluster, 0 for each removed one.",
+        "Local",
+        "Remote",
+    ),
+    _gauge(
+        "etcd_server_healthcheck",
+        "Last result of each liveness and readiness check: 1 for success, else 0.",
+        "name",
+        "type",
+    ),
+    _gauge("etcd_server_feature_enabled", "1 if the feature gate is on, else 0.", "name", "stage"),
+    _counter(
+        "etcd_server_healthchecks_total",
+        "Liveness and readiness checks that ran, by result.",
+        "name",
+        "status",
+        "type",
+    ),
+    _histogram("etcd_server_range_duration_seconds", "Time reading a range took.", _APPLY_SECONDS, "success"),
+    _histogram(
+        "etcd_server_request_duration_seconds",
+        "Latency from the arrival of a request to its response.",
+        _DISK_SECONDS,
+        "success",
+        "type",
+    ),
+    _counter(
+        "process_network_receive_bytes_total", "Bytes that the process's network namespace has received."
+    ),
+    _counter("process_network_transmit_bytes_total", "Bytes that the process's network namespace has sent."),
+)
+
+_OWN: Final = (
+    _counter(
+        "kvorum_admissions_total",
+        "Membership changes that this leader has made for members that join by themselves.",
+        "step",
+    ),
+    _gauge("kvorum_fault_tolerance", "Voters that may still fail, in this member's view."),
+    _gauge(
+        "kvorum_peer_link_broken",
+        "1 while a running voter has no working connection to another, else 0.",
+        "From",
+        "To",
+    ),
+    _gauge("kvorum_auto_repair_enabled", "1 if the member has --auto-repair, else 0."),
+    _gauge("kvorum_member_joining", "1 while the member joins by itself, until it votes."),
+    _gauge("kvorum_recent_repairs", "Automatic repairs of the member within a day."),
+    _gauge("kvorum_set_aside_bytes", "Size of the former files that the member keeps."),
+    _gauge(
+        "kvorum_build_info",
+        "The release of Kvorum, and its commit if that is known, as labels; always 1.",
+        "commit",
+        "version",
+    ),
+    _gauge(
+        "kvorum_certificate_expiry_timestamp_seconds",
+        "When each loaded certificate, CA and revocation list expires.",
+        "kind",
+        "position",
+        "use",
+    ),
+    _gauge(
+        "kvorum_client_certificate_expiry_timestamp_seconds",
+        "The earliest expiry among the certificates of connected clients; absent without any.",
+    ),
+    _counter("kvorum_closed_connections_total", "Connections that a limit has closed.", "limit"),
+    _counter(
+        "kvorum_refusals_total",
+        "Connections, tokens and passwords that the member has refused.",
+        "port",
+        "reason",
+    ),
+    _gauge("kvorum_problem", "1 while a job of the member fails; see doctor.", "kind"),
+    _gauge("kvorum_history_revisions", "Revisions since the last compaction."),
+    _gauge("kvorum_history_seconds", "Age of the oldest uncompacted change (0 if unknown)."),
+    _gauge("kvorum_quota_alarm", "1 while the cluster has a NOSPACE alarm."),
+    _gauge("kvorum_quota_used_bytes", "Bytes of data that count towards the quota."),
+    _gauge("kvorum_memory_budget_bytes", "Memory for all pools of buffers and queues."),
+    _counter(
+        "kvorum_memory_pool_closed_connections_total", "Connections closed because a pool was full.", "pool"
+    ),
+    _gauge(
+        "kvorum_memory_pool_limit_bytes",
+        "A pool's share of the budget, plus what it may borrow at present.",
+        "pool",
+    ),
+    _gauge("kvorum_memory_pool_used_bytes", "Memory that a pool holds.", "pool"),
+)
+
+_BY_RELEASE: Final[dict[str, Sequence[Metric]]] = {
+    "2.3": [
+        _counter(
+            "etcd_proxy_dropped_total",
+            "Requests to which no member behind the v2 proxy responded.",
+            "method",
+            "proxying_error",
+        ),
+        _counter(
+            "etcd_proxy_handled_total",
+            "Requests that a member behind the v2 proxy responded to.",
+            "code",
+            "method",
+        ),
+        _histogram(
+            "etcd_proxy_handling_duration_seconds",
+            "Response time of members, by method.",
+            _PROXY_SECONDS,
+            "method",
+        ),
+        _counter("etcd_proxy_requests_total", "Requests to the v2 proxy.", "method"),
+    ],
+    "3.0": [
+        _gauge(
+            "etcd_debugging_mvcc_db_total_size_in_bytes",
+            "Size of the database file (name before etcd 3.4, which some dashboards use).",
+        )
+    ],
+    "3.2": [
+        _histogram(
+            "grpc_server_handling_seconds",
+            "Time calls took, with --metrics=extensive.",
+            _HANDLING_SECONDS,
+            *_METHOD,
+        )
+    ],
+    "3.5": (*_OF_3_5, *(replace(one, clustered=True) for one in _CLUSTERED)),
+    "3.6": _OF_3_6,
+    "": _OWN,
+}
+
+CATALOGUE: Final = {
+    one.name: replace(one, since=since) for since, group in _BY_RELEASE.items() for one in group
+}
