@@ -8,6 +8,7 @@ import time
 import warnings
 from collections.abc import Iterator
 from datetime import timedelta
+from functools import partial
 
 import pytest
 from hypothesis import given
@@ -23,10 +24,11 @@ from kvorum.telemetry.logging import (
     FATAL,
     INFO,
     LEVEL_NAMES,
-    LOG_CALLERS_REMEMBERED,
     LONGEST_TEXT,
+    PANIC,
     WARN,
     Logger,
+    _caller,
     capture_standard_logging,
     encode_value,
     hex_id,
@@ -125,16 +127,17 @@ def test_equal_code_in_two_files_has_two_callers() -> None:
 
 def test_the_cache_of_callers_is_bounded() -> None:
     log = Logger([], sample=False)
-    for number in range(LOG_CALLERS_REMEMBERED + 10):
+    most = _caller.cache_info().maxsize
+    for number in range(most + 10):
         exec(compile(f"log.info('x')  # {number}", f"made{number}.py", "exec"), {"log": log})
-    assert len(log._sink.callers) <= LOG_CALLERS_REMEMBERED
+    assert _caller.cache_info().currsize <= most
 
 
 @pytest.mark.parametrize("level", range(len(LEVEL_NAMES)))
 def test_levels(level: int) -> None:
     lines = Lines()
     log = Logger([lines], level=level)
-    for write in (log.debug, log.info, log.warn, log.error, log.panic, log.fatal):
+    for write in (log.debug, log.info, log.warn, log.error, partial(log.log, PANIC), log.fatal):
         write("x")
     assert lines.levels == list(range(level, FATAL + 1))
     assert [json.loads(line)["level"] for line in lines.raw] == list(LEVEL_NAMES[level:])
@@ -144,13 +147,9 @@ def test_levels(level: int) -> None:
     assert parse_level(LEVEL_NAMES[level]) == level
 
 
-def test_a_level_is_shared_and_may_change() -> None:
+def test_a_derived_logger_has_the_same_level() -> None:
     lines = Lines()
-    log = Logger([lines])
-    child = log.named("child")
-    log.level = DEBUG
-    child.debug("x")
-    assert child.level == DEBUG
+    Logger([lines], level=DEBUG).named("child").debug("x")
     assert lines.last["logger"] == "child"
 
 

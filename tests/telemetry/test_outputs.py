@@ -15,7 +15,6 @@ import pytest
 
 from kvorum.telemetry.log_outputs import (
     FdOutput,
-    FileOutput,
     JournalOutput,
     RotatingFileOutput,
     RotationConfig,
@@ -122,7 +121,7 @@ def test_files_are_appended_to(tmp_path: Path) -> None:
     path.write_bytes(b"before\n")
     for _ in range(2):
         (output,) = open_outputs([str(path)])
-        assert isinstance(output, FileOutput)
+        assert isinstance(output, FdOutput)
         output.write(INFO, b"line\n")
         assert output.dropped == 0
     assert path.read_bytes() == b"before\nline\nline\n"

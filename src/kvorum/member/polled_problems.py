@@ -12,7 +12,7 @@ from kvorum.base.golang import human_bytes
 from kvorum.base.limits import LOW_DISK_BYTES, LOW_DISK_SHARE
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.runtime.timers import next_period
-from kvorum.telemetry.log_outputs import FdOutput, FileOutput, RotatingFileOutput
+from kvorum.telemetry.log_outputs import FdOutput, RotatingFileOutput
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.problems import Problems
 
@@ -24,7 +24,7 @@ _DISK_SECONDS: Final = 5.0
 
 async def poll_problems(problems: Problems, log: Logger) -> None:
     """Read the sources of ``Problems.poll``, with those of the log's outputs, until this is cancelled."""
-    outputs = [one for one in log.outputs if isinstance(one, FdOutput | FileOutput | RotatingFileOutput)]
+    outputs = [one for one in log.outputs if isinstance(one, FdOutput | RotatingFileOutput)]
     for one in outputs:
         problems.poll("log-output", partial(getattr, one, "failure"))
         if isinstance(one, RotatingFileOutput):

@@ -33,7 +33,6 @@ CLOSED: Final[dict[str, int]] = dict.fromkeys(get_args(Limit.__value__), 0)
 
 
 def count_closed(limit: Limit) -> None:
-    """Count a connection that is closed because of a limit."""
     CLOSED[limit] += 1
 
 

@@ -20,7 +20,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final, final
@@ -51,6 +51,7 @@ ROTATION_NEEDS_FILE: Final = (
 )
 _PRIORITIES: Final = {DEBUG: 7, INFO: 6, WARN: 4, ERROR: 3}  # syslog(3); panic and fatal are 2 (critical)
 _STAMP: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{3}"
+_APPEND: Final = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
 _ROTATED_MODE: Final = 0o600
 _GZIP_LEVEL: Final = 6
 """Go's default. Python's is 9, which takes half a second for a megabyte of some texts."""
@@ -58,7 +59,7 @@ _GZIP_LEVEL: Final = 6
 
 @final
 class FdOutput:
-    """Writes to an open file descriptor that it does not own (stderr, stdout, a test's pipe).
+    """Writes to an open file descriptor that it never closes (stderr, stdout, a file).
 
     A pipe, a socket or a terminal can be full because its reader has stopped. Then a line is dropped after a
     short wait, and the next ones without a wait, until there is room again.
@@ -115,34 +116,10 @@ def _without_blocking(fd: int) -> int:
 
 def _piece_bytes(fd: int) -> int:
     """Return how much one ``write`` may have. A pipe with room takes only PIPE_BUF bytes without blocking."""
-    try:
-        is_file = stat.S_ISREG(os.fstat(fd).st_mode)
-    except OSError:
-        is_file = False
-    return sys.maxsize if is_file else select.PIPE_BUF
-
-
-@final
-class FileOutput:
-    """Appends to a file, which is created with mode 0644 if missing. Raises OSError if it cannot open it."""
-
-    def __init__(self, path: str) -> None:
-        self._output: Final = FdOutput(
-            os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
-        )
-
-    @property
-    def dropped(self) -> int:
-        """Number of lines that could not be written."""
-        return self._output.dropped
-
-    @property
-    def failure(self) -> str:
-        """Why the last line was dropped, or "" if it was written."""
-        return self._output.failure
-
-    def write(self, level: int, line: bytes) -> None:
-        self._output.write(level, line)
+    with suppress(OSError):
+        if stat.S_ISREG(os.fstat(fd).st_mode):
+            return sys.maxsize
+    return select.PIPE_BUF
 
 
 @dataclass(frozen=True)
@@ -179,7 +156,7 @@ class RotationConfig:
                 wanted = "a number" if kind is int else "true or false"
                 raise ValueError(f"invalid log rotation config: {quote(key)} must be {wanted}")
             values[key.lower()] = value
-        return replace(cls(), **values)
+        return cls(**values)
 
 
 @final
@@ -196,7 +173,7 @@ class RotatingFileOutput:
         self._config: Final = config
         self._limit_bytes: Final = (config.maxsize or 100) * 1024 * 1024
         self._clock: Final = clock
-        self._lost = 0
+        self.dropped = 0
         self.failure = ""
         """Why the last line of ``write`` was dropped, or "" if it was written."""
         self.cleanup_failure = ""
@@ -214,11 +191,6 @@ class RotatingFileOutput:
         self._path.parent.mkdir(parents=True, exist_ok=True)
         self._open()
 
-    @property
-    def dropped(self) -> int:
-        """Number of lines that could not be written."""
-        return self._lost
-
     def write(self, level: int, line: bytes) -> None:
         """Append the line, to a new file if this one is full."""
         try:
@@ -231,7 +203,7 @@ class RotatingFileOutput:
                 self.failure = ""
         except (OSError, RuntimeError) as error:  # RuntimeError: the cleanup thread could not be started
             self.failure = str(error)
-            self._lost += 1
+            self.dropped += 1
 
     def write_lines(self, lines: bytes) -> tuple[int, str]:
         """Append several lines. Returns how many of them are lost, and why.
@@ -283,7 +255,7 @@ class RotatingFileOutput:
             os.close(fd)
 
     def _open(self) -> None:
-        self._fd = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, _ROTATED_MODE)
+        self._fd = os.open(self._path, _APPEND, _ROTATED_MODE)
         self._size = os.fstat(self._fd).st_size
 
     def _rotate(self) -> None:
@@ -337,7 +309,7 @@ class RotatingFileOutput:
             self.cleanup_failure = ""
         except OSError as error:
             self.cleanup_failure = str(error)
-            self._lost += 1
+            self.dropped += 1
 
 
 def blocks_from_end(path: Path, block_bytes: int, longest_line_bytes: int) -> Iterator[bytes]:
@@ -408,13 +380,7 @@ class JournalOutput:
 def open_outputs(
     names: Sequence[str], rotation: RotationConfig | None = None, *, journal_socket: str = JOURNAL_SOCKET
 ) -> list[Output]:
-    """Open the outputs that ``--log-outputs`` names.
-
-    Args:
-        names: ``default`` (stderr), ``stderr``, ``stdout``, ``systemd/journal`` or paths. Duplicates count
-            once.
-        rotation: Set if ``--enable-log-rotation`` is; then exactly one of the names must be a path.
-        journal_socket: Path of the systemd journal's socket.
+    """Open the outputs that ``--log-outputs`` names, each once. With ``rotation``, exactly one is a path.
 
     Raises:
         ValueError: The names cannot be combined. The text is etcd's.
@@ -429,19 +395,15 @@ def open_outputs(
         if name in STREAMS:
             outputs.append(FdOutput(STREAMS[name]))
         elif name == JOURNAL:
-            outputs.append(_open_journal(journal_socket))
+            try:
+                outputs.append(JournalOutput(FdOutput(2), socket_path=journal_socket))
+            except OSError as error:
+                raise ValueError(f"can't find journal ({journal_socket}: {error.strerror})") from None
         elif rotation is not None:
             outputs.append(RotatingFileOutput(name, rotation))
         else:
-            outputs.append(FileOutput(name))
+            outputs.append(FdOutput(os.open(name, _APPEND, 0o644)))
     return outputs
-
-
-def _open_journal(path: str) -> Output:
-    try:
-        return JournalOutput(FdOutput(2), socket_path=path)
-    except OSError as error:
-        raise ValueError(f"can't find journal ({path}: {error.strerror})") from None
 
 
 def check_outputs(names: Sequence[str], *, rotated: bool) -> None:

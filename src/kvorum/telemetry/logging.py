@@ -23,6 +23,7 @@ import time
 import traceback
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
+from functools import lru_cache
 from json.encoder import encode_basestring as _encode_string
 from typing import Final, Protocol, final
 
@@ -33,8 +34,6 @@ from kvorum.telemetry.redaction import without_credentials
 
 LOG_SAMPLE_THEREAFTER: Final = 100
 """Once sampling has started, one in this many equal lines is written (etcd: ``Sampling.Thereafter``)."""
-LOG_CALLERS_REMEMBERED: Final = 4096
-"""Code locations whose formatted ``caller`` text is cached. The program has fewer."""
 
 DEBUG: Final = 0
 INFO: Final = 1
@@ -73,10 +72,8 @@ def parse_level(name: str) -> int:
 
 def parse_format(name: str) -> str:
     """Return ``json`` or ``console``; an empty name means ``json``. Raises ValueError with etcd's text."""
-    if name in (JSON, CONSOLE):
-        return name
-    if not name:
-        return JSON
+    if name in (JSON, CONSOLE, ""):
+        return name or JSON
     raise ValueError(f"unknown log format: {name}, supported values json, console")
 
 
@@ -118,7 +115,6 @@ class Sampler:
         return (count - LOG_SAMPLE_FIRST) % LOG_SAMPLE_THEREAFTER == 0
 
     def count_bytes(self, level: int, message: str, size: int) -> None:
-        """Count the size of a line that was admitted."""
         self._bytes[level, message] = self._bytes.get((level, message), 0) + size
 
 
@@ -126,9 +122,7 @@ class Sampler:
 class _Sink:
     """The state that a logger shares with all loggers derived from it: level, format, outputs, clock."""
 
-    __slots__ = (
-        "callers", "clock", "dropped", "format", "level", "outputs", "sampler", "second", "stamp", "zone",
-    )  # fmt: skip
+    __slots__ = ("clock", "dropped", "format", "level", "outputs", "sampler", "second", "stamp", "zone")
 
     def __init__(
         self, outputs: Iterable[Output], level: int, form: str, clock: Callable[[], float], sample: bool
@@ -138,7 +132,6 @@ class _Sink:
         self.format = form
         self.clock = clock
         self.sampler = Sampler() if sample else None
-        self.callers: dict[tuple[str, int], str] = {}
         self.second = -1
         self.stamp = ""
         self.zone = "Z"
@@ -146,24 +139,13 @@ class _Sink:
 
     def timestamp(self, now_seconds: float) -> str:
         """Return ISO 8601 with milliseconds in local time, with ``Z`` for UTC (zap's ISO8601TimeEncoder)."""
-        milliseconds = int(now_seconds * 1000)
-        second, milliseconds = divmod(milliseconds, 1000)
+        second, milliseconds = divmod(int(now_seconds * 1000), 1000)
         if second != self.second:
             local = time.localtime(second)
             self.stamp = time.strftime("%Y-%m-%dT%H:%M:%S", local)
             self.zone = time.strftime("%z", local) if local.tm_gmtoff else "Z"
             self.second = second
         return f"{self.stamp}.{milliseconds:03d}{self.zone}"
-
-    def caller(self, file: str, line: int) -> str:
-        """Return ``folder/file.py:line`` of the code that logs. The text is cached."""
-        found = self.callers.get((file, line))
-        if found is None:
-            if len(self.callers) >= LOG_CALLERS_REMEMBERED:
-                self.callers.clear()
-            found = f"{'/'.join(file.rsplit('/', 2)[-2:])}:{line}"
-            self.callers[file, line] = found
-        return found
 
 
 @final
@@ -188,15 +170,6 @@ class Logger:
         self._sink = _Sink(outputs, level, format, clock, sample)
         self._name = ""
         self._fields: dict[str, object] = {}
-
-    @property
-    def level(self) -> int:
-        """The lowest level that is written. It may be changed at run time."""
-        return self._sink.level
-
-    @level.setter
-    def level(self, level: int) -> None:
-        self._sink.level = level
 
     @property
     def outputs(self) -> tuple[Output, ...]:
@@ -224,7 +197,6 @@ class Logger:
         return child
 
     def debug(self, message: str, mapping: Fields | None = None, /, **fields: object) -> None:
-        """Log details that help to find a fault."""
         if self._sink.level <= DEBUG:
             self._write(DEBUG, message, mapping, fields)
 
@@ -233,19 +205,12 @@ class Logger:
             self._write(INFO, message, mapping, fields)
 
     def warn(self, message: str, mapping: Fields | None = None, /, **fields: object) -> None:
-        """Log something that the operator should look at."""
         if self._sink.level <= WARN:
             self._write(WARN, message, mapping, fields)
 
     def error(self, message: str, mapping: Fields | None = None, /, **fields: object) -> None:
-        """Log a failure."""
         if self._sink.level <= ERROR:
             self._write(ERROR, message, mapping, fields)
-
-    def panic(self, message: str, mapping: Fields | None = None, /, **fields: object) -> None:
-        """Log a violated invariant. This only writes; the calling code raises the exception."""
-        if self._sink.level <= PANIC:
-            self._write(PANIC, message, mapping, fields)
 
     def fatal(self, message: str, mapping: Fields | None = None, /, **fields: object) -> None:
         """Log why the process exits. This only writes; the calling code exits with code 1."""
@@ -279,28 +244,26 @@ class Logger:
             return
         if not caller:
             frame = sys._getframe(2)
-            caller = sink.caller(frame.f_code.co_filename, frame.f_lineno)
+            caller = _caller(frame.f_code.co_filename, frame.f_lineno)
         try:
-            self._write_line(level, now, caller, message, _named_fields(mapping, fields))
+            named = self._fields | _named_fields(mapping, fields)
+            if level >= ERROR:
+                _add_stacktrace(named)
+            shown = without_credentials(message)
+            form = _console_line if sink.format == CONSOLE else _json_line
+            line = form(LEVEL_NAMES[level], sink.timestamp(now), self._name, caller, shown, named)
+            data = line.encode("utf-8", "backslashreplace")  # a lone surrogate becomes a valid JSON escape
+            if sink.sampler is not None:
+                sink.sampler.count_bytes(level, message, len(data))
+            for output in sink.outputs:
+                output.write(level, data)
         except Exception:  # a line that cannot be formatted must not fail the operation that logs it
             sink.dropped += 1
 
-    def _write_line(
-        self, level: int, now: float, caller: str, message: str, named: dict[str, object]
-    ) -> None:
-        sink = self._sink
-        if self._fields:
-            named = {**self._fields, **named}
-        if level >= ERROR:
-            _add_stacktrace(named)
-        shown = without_credentials(message)
-        form = _console_line if sink.format == CONSOLE else _json_line
-        line = form(LEVEL_NAMES[level], sink.timestamp(now), self._name, caller, shown, named)
-        data = line.encode("utf-8", "backslashreplace")  # a lone surrogate becomes a valid JSON escape
-        if sink.sampler is not None:
-            sink.sampler.count_bytes(level, message, len(data))
-        for output in sink.outputs:
-            output.write(level, data)
+
+@lru_cache(maxsize=4096)  # the program has fewer places that log
+def _caller(file: str, line: int) -> str:
+    return f"{'/'.join(file.rsplit('/', 2)[-2:])}:{line}"
 
 
 def _named_fields(mapping: Fields | None, fields: dict[str, object]) -> dict[str, object]:
@@ -396,7 +359,7 @@ class _StandardHandler(standard_logging.Handler):
         fields = {name: value for name, value in vars(record).items() if name not in _OWN_ATTRIBUTES}
         if record.exc_info and record.exc_info[1] is not None:  # ``exc_info=False`` stays as it is
             fields["error"] = record.exc_info[1]
-        caller = f"{'/'.join(record.pathname.rsplit('/', 2)[-2:])}:{record.lineno}"
+        caller = _caller(record.pathname, record.lineno)
         self._log.named(record.name).log(_standard_level(record.levelno), message, fields, caller=caller)
 
 

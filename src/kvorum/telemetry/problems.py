@@ -36,7 +36,6 @@ class Problems:
         self._polled: Final[dict[str, list[Callable[[], str]]]] = {}
 
     def add_kinds(self, kinds: Mapping[str, Kind]) -> None:
-        """Add the kinds that a feature can report."""
         self._kinds.update(kinds)
 
     def report(

@@ -23,7 +23,7 @@ _STAT_RESIDENT: Final = 21
 
 def bind_process(metrics: Metrics) -> None:
     metrics.bind("kvorum_closed_connections_total", lambda: {(limit,): n for limit, n in CLOSED.items()})
-    metrics.bind("process_cpu_seconds_total", _cpu_seconds)
+    metrics.bind("process_cpu_seconds_total", lambda: (times := os.times()).user + times.system)
     metrics.bind("process_virtual_memory_max_bytes", lambda: _limit(resource.RLIMIT_AS))
     for name in ("process_max_fds", "os_fd_limit"):
         metrics.bind(name, lambda: _limit(resource.RLIMIT_NOFILE))
@@ -47,11 +47,6 @@ def _samples(read: Callable[[], float]) -> dict[Labels, float]:
         return {(): read()}
     except OSError, ValueError, LookupError:
         return {}
-
-
-def _cpu_seconds() -> float:
-    times = os.times()
-    return times.user + times.system
 
 
 def _limit(what: int) -> int:

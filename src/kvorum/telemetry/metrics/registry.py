@@ -33,8 +33,7 @@ class Metrics:
     """All exposed metrics, with the functions that return their values."""
 
     def __init__(self) -> None:
-        self._sources: dict[str, Source] = {}
-        self._texts: dict[str, _MetricText] = {}
+        self._sources: dict[str, tuple[Source, _MetricText]] = {}
 
     def bind(self, metric: Metric | str, source: Source) -> None:
         """Expose a metric. Each can be bound once.
@@ -47,20 +46,18 @@ class Metrics:
         if isinstance(metric, str):
             metric = CATALOGUE[metric]
         assert metric.name not in self._sources, f"{metric.name} is bound already"
-        self._sources[metric.name] = source
-        self._texts[metric.name] = _MetricText(metric)
+        self._sources[metric.name] = source, _MetricText(metric)
 
     def bound(self) -> frozenset[str]:
-        """Return the names of the exposed metrics."""
         return frozenset(self._sources)
 
     def render(self) -> bytes:
         """Return all metrics, sorted by name, in the text exposition format 0.0.4."""
         lines: list[str] = []
         for name in sorted(self._sources):
-            source = self._sources[name]
+            source, text = self._sources[name]
             values = source if isinstance(source, Histogram) else source()
-            self._texts[name].add_to(lines, values if isinstance(values, Mapping) else {(): values})
+            text.add_to(lines, values if isinstance(values, Mapping) else {(): values})
         return "".join(lines).encode()
 
 
@@ -84,14 +81,10 @@ class _MetricText:
             value = values[labels]
             current = (value.total, *value.counts) if isinstance(value, Histogram) else value
             if current != last:
-                text = _series_text(metric.name, _label_text(metric, labels), value)
+                pairs = (f'{name}="{escape(one)}"' for name, one in zip(metric.labels, labels, strict=True))
+                text = _series_text(metric.name, ",".join(pairs), value)
                 series[labels] = current, text
             lines.append(text)
-
-
-def _label_text(metric: Metric, labels: Labels) -> str:
-    assert len(labels) == len(metric.labels), (metric.name, labels)
-    return ",".join(f'{name}="{escape(value)}"' for name, value in zip(metric.labels, labels, strict=True))
 
 
 def _series_text(name: str, labels: str, value: MetricValue) -> str:
@@ -114,9 +107,7 @@ def _bound_texts(*bounds: float) -> tuple[str, ...]:
 
 
 def escape(value: str) -> str:
-    if "\\" in value or '"' in value or "\n" in value:
-        return value.replace("\\", "\\\\").replace("\n", "\\n").replace('"', '\\"')
-    return value
+    return value.replace("\\", "\\\\").replace("\n", "\\n").replace('"', '\\"')
 
 
 def number(value: float) -> str:
@@ -129,20 +120,7 @@ def number(value: float) -> str:
     text = repr(float(value))
     if text in ("inf", "-inf", "nan"):
         return {"inf": "+Inf", "-inf": "-Inf", "nan": "NaN"}[text]
-    mantissa, _, exponent = text.partition("e")
-    sign = "-" if mantissa.startswith("-") else ""
-    whole, _, fraction = mantissa.lstrip("-").partition(".")
-    digits = (whole + fraction).lstrip("0")
-    point = len(whole) + int(exponent or 0) - (len(whole + fraction) - len(digits))
-    digits = digits.rstrip("0")
-    if not digits:
-        return sign + "0"
-    scale = point - 1
-    if scale < -4 or scale >= 6:
-        tail = "." + digits[1:] if len(digits) > 1 else ""
-        return f"{sign}{digits[0]}{tail}e{'-' if scale < 0 else '+'}{abs(scale):02d}"
-    if point <= 0:
-        return f"{sign}0.{'0' * -point}{digits}"
-    if len(digits) <= point:
-        return sign + digits + "0" * (point - len(digits))
-    return f"{sign}{digits[:point]}.{digits[point:]}"
+    if abs(value) < 1e6 or "e" in text:  # Python uses an exponent below 1e-04, as Go does, and from 1e+16 on
+        return text.removesuffix(".0")
+    digits = text.lstrip("-").replace(".", "").rstrip("0")
+    return f"{value:.{len(digits) - 1}e}"
