@@ -22,7 +22,7 @@ from kvorum.base.golang import quote
 from kvorum.base.presence import is_dir
 from kvorum.cluster.discovery.errors import FullClusterError
 from kvorum.config.flag_table import DOCUMENTED, FLAGS
-from kvorum.config.flags import CommandLine, Flag, FlagError, parse_command_line
+from kvorum.config.flags import Flag, FlagError, parse_command_line
 from kvorum.config.settings import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigError, ShadowedVariableError
 from kvorum.config.sources import load
 from kvorum.runtime import garbage
@@ -94,11 +94,7 @@ _EPHEMERAL: Final = "--ephemeral"
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run the command. Returns the process's exit code.
-
-    Args:
-        argv: The command line without the program's name, or None for the process's own.
-    """
+    """Run the command, and return the exit code. ``argv`` lacks the program's name."""
     arguments = list(sys.argv[1:] if argv is None else argv)
     open_standard_streams()
     show_command_line(without_secrets(sys.argv[1:]))
@@ -129,20 +125,16 @@ def _help_arguments(topic: list[str]) -> list[str]:
     return [*takewhile(lambda word: not word.startswith("-"), topic), "--help"]
 
 
-def _run_demo(arguments: list[str]) -> int:
-    require_64_bits()
-    with suppress(KeyboardInterrupt):  # Ctrl-C may come during the imports
-        return demo_command.run(arguments)
-    return EXIT_OK
-
-
 def _serve(arguments: list[str]) -> int:
     """Run a member, a proxy or the demo. Raises FlagError."""
     if sys.platform == "win32":
         sys.stderr.write(f"kvorum: {NOT_ON_WINDOWS}\n")
         return EXIT_FAILURE
     if arguments[:1] == ["demo"]:
-        return _run_demo(arguments[1:])
+        require_64_bits()
+        with suppress(KeyboardInterrupt):  # Ctrl-C may come during the imports
+            return demo_command.run(arguments[1:])
+        return EXIT_OK
     early = Logger([FdOutput(2)])  # until the flags that configure the log are parsed
     capture_standard_logging(early)
     handle_signals_like_go()
@@ -157,24 +149,22 @@ def _serve(arguments: list[str]) -> int:
         sys.stderr.write(USAGE + "\n")
         sys.stdout.write(help_text())
         return EXIT_OK
-    if _wants_version(line):
+    if not line.rest and line.values.get("version"):
         sys.stdout.write(version_text())
         return EXIT_OK
     if line.values.get("check-config"):
         if is_ephemeral:
             raise FlagError("--check-config cannot be used with --ephemeral")
-        if (
-            len(line.values) == 1
-            and not line.rest
-            and not any(name.startswith("ETCD_") for name in os.environ)
-        ):
+        has_variables = any(name.startswith("ETCD_") for name in os.environ)
+        if len(line.values) == 1 and not line.rest and not has_variables:
             return check_config.run_for_service(_load)
         return check_config.run(partial(_load, arguments))
-    return _start_ephemeral(arguments, early) if is_ephemeral else _start(arguments, early)
-
-
-def _wants_version(line: CommandLine) -> bool:
-    return not line.rest and bool(line.values.get("version"))
+    if not is_ephemeral:
+        return _start(arguments, early)
+    require_64_bits()
+    follows_peers = bool(os.environ.pop(FOLLOWS_PEERS, ""))
+    arguments = ephemeral.prepare(arguments, os.environ)
+    return _start(arguments, early, ephemeral.print_address, follows_peers=follows_peers)
 
 
 def version_text() -> str:
@@ -201,13 +191,6 @@ def help_text() -> str:
         lines = [f"  --{flag.name} '{flag.shown_default or flag.default}'\n    {flag.help}" for flag in flags]
         parts.append(f"{group[0].upper()}{group[1:]}:\n" + "\n".join(lines))
     return "\n" + "\n\n".join(parts) + "\n"
-
-
-def _start_ephemeral(arguments: list[str], early: Logger) -> int:
-    require_64_bits()
-    follows_peers = bool(os.environ.pop(FOLLOWS_PEERS, ""))
-    arguments = ephemeral.prepare(arguments, os.environ)
-    return _start(arguments, early, ephemeral.print_address, follows_peers=follows_peers)
 
 
 def _start(
@@ -242,16 +225,11 @@ def _start(
 
 
 def _load(arguments: list[str], log: Logger) -> Config:
-    _check_release(os.environ.get("KVORUM_ETCD_VERSION", ""))
-    return load(arguments, os.environ, log, default_host=default_host)
-
-
-def _check_release(asked: str) -> None:
-    """Raise ConfigError if KVORUM_ETCD_VERSION is set to anything but a release that members can report."""
-    if asked not in ("", ETCD_VERSION):
+    if (asked := os.environ.get("KVORUM_ETCD_VERSION", "")) not in ("", ETCD_VERSION):
         raise ConfigError(
             f"KVORUM_ETCD_VERSION={quote(asked)} is not a release from 3.4 to 3.7, such as 3.5.1"
         )
+    return load(arguments, os.environ, log, default_host=default_host)
 
 
 def _log_command(log: Logger, arguments: list[str]) -> None:
@@ -284,14 +262,12 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
         if config.proxy == "off":
             check_leftovers(config, may_wait=config.manages_membership)
         is_member, is_proxy = is_dir(config.member_path), is_dir(Path(config.data_dir) / "proxy")
-    except LeftoverError as left:
-        fields = {"data-dir": config.data_dir, "error": left.problem, "advice": left.advice}
-        log.fatal("cannot access data directory", fields)
-        return EXIT_FAILURE
     except OSError as error:
         fields = {"data-dir": config.data_dir, "error": str(error)}
         advice = "give the directory and its files to the user that runs this member, with chown -R"
-        if isinstance(error, PermissionError):
+        if isinstance(error, LeftoverError):
+            fields |= {"error": error.problem, "advice": error.advice}
+        elif isinstance(error, PermissionError):
             fields["advice"] = advice
         log.fatal("cannot access data directory", fields)
         return EXIT_FAILURE
@@ -317,15 +293,9 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
     try:
         run(config, log, ready)
     except FullClusterError as full:
-        return _fall_back(config, full, log)
-
-
-def _fall_back(config: Config, full: FullClusterError, log: Logger) -> int:
-    log.warn(
-        "discovery cluster is full, falling back to proxy",
-        {"fallback-proxy": config.discovery_fallback, "error": full},
-    )
-    return run_proxy(config, log)
+        fallback = {"fallback-proxy": config.discovery_fallback, "error": full}
+        log.warn("discovery cluster is full, falling back to proxy", fallback)
+        return run_proxy(config, log)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,6 @@ from kvorum.base.host_port import split_host_port
 from kvorum.base.urls import (
     Url,
     check_bind_urls,
-    check_host_urls,
     format_cluster,
     parse_cluster,
     parse_url,
@@ -78,12 +77,6 @@ def test_names_are_not_bound() -> None:
     check_bind_urls(parse_urls(["http://localhost:1", "http://0.0.0.0:1", "http://[::]:1", "unix://any:1"]))
     with pytest.raises(ValueError, match=r"expected IP in URL for binding \(http://example.com:1\)"):
         check_bind_urls(parse_urls(["http://example.com:1"]))
-
-
-def test_hosts_are_advertised() -> None:
-    check_host_urls(parse_urls(["http://example.com:1"]))
-    with pytest.raises(ValueError, match=r"unexpected empty host \(http://:1\)"):
-        check_host_urls(parse_urls(["http://:1"]))
 
 
 def test_cluster() -> None:

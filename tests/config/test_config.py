@@ -366,3 +366,10 @@ def test_wrong_logs(arguments: list[str], message: str) -> None:
     with pytest.raises(ConfigError) as caught:
         read(*arguments).open_log()
     assert str(caught.value).startswith(message)
+
+
+def test_hosts_are_advertised() -> None:
+    read("--advertise-client-urls=http://example.com:1").validate()
+    text = '--advertise-client-urls "http://:1" must be "host:port" (unexpected empty host (http://:1))'
+    with pytest.raises(ConfigError, match=re.escape(text)):
+        read("--advertise-client-urls=http://:1").validate()

@@ -23,7 +23,6 @@ class Duration(int):
 
     @classmethod
     def from_seconds(cls, seconds: float) -> Duration:
-        """Return the duration nearest to ``seconds``."""
         return cls(round(seconds * 1e9))
 
     def __str__(self) -> str:
@@ -49,12 +48,7 @@ _PART: Final = re.compile(r"([0-9]*)(\.[0-9]*)?([^0-9.]*)", re.ASCII)
 
 
 def parse_duration(text: str) -> Duration:
-    """Return the duration written in ``text``. Raises ValueError with Go's text.
-
-    Args:
-        text: An optional sign, then numbers with a unit each: ``300ms``, ``-1.5h``, ``2h45m``. ``0`` needs no
-            unit.
-    """
+    """Parse ``300ms``, ``-1.5h`` or ``2h45m``. Only ``0`` needs no unit. Raises ValueError with Go's text."""
     rest = text[1:] if text[:1] in ("+", "-") else text
     if rest == "0":
         return Duration(0)
@@ -86,7 +80,7 @@ def format_duration(nanoseconds: int) -> str:
     if nanoseconds == 0:
         return "0s"
     sign = "-" if nanoseconds < 0 else ""
-    left = -nanoseconds if nanoseconds < 0 else int(nanoseconds)
+    left = abs(int(nanoseconds))
     if left < 1_000:
         return f"{sign}{left}ns"
     if left < 1_000_000:

@@ -37,11 +37,7 @@ class GoRangeError(ValueError):
 
 
 def quote(text: str | bytes) -> str:
-    """Return ``text`` as a double-quoted literal, as Go's ``%q`` prints it.
-
-    Args:
-        text: A string, or bytes. A byte that is not valid UTF-8 becomes ``\\xNN``.
-    """
+    """Return ``text`` as Go's ``%q`` prints it. A byte that is not valid UTF-8 becomes ``\\xNN``."""
     if isinstance(text, bytes):
         text = text.decode("utf-8", "surrogateescape")
     return '"' + text.translate({ord(char): _quoted(char) for char in set(text)}) + '"'
@@ -147,7 +143,7 @@ def unquote(text: str) -> tuple[str, int]:
 
 def _unescape(text: str, index: int) -> tuple[bytes, int]:
     kind = text[index : index + 1]
-    if kind and kind in _SIMPLE_ESCAPES:
+    if kind in _SIMPLE_ESCAPES:
         return _SIMPLE_ESCAPES[kind].encode(), index + 1
     octal = "0" <= kind <= "7"
     length = 3 if octal else _DIGITS.get(kind, 0)

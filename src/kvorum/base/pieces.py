@@ -35,7 +35,6 @@ type Keep = Callable[[bytes, int], Piece]
 
 
 def keep_in_memory(data: bytes, _size: int) -> Piece:
-    """Defer nothing."""
     return data
 
 

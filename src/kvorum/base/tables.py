@@ -71,12 +71,10 @@ class MemoryTable:
         self.records[key] = value
 
     def delete(self, key: bytes) -> bool:
-        """Remove a key; return False if it did not exist."""
         assert 0 < len(key) <= _MAX_KEY_BYTES, "LMDB rejects this key"
         return self.records.pop(key, None) is not None
 
     def iterate(self) -> Iterator[tuple[bytes, bytes]]:
-        """Yield all records in the order of keys."""
         return iter(sorted(self.records.items()))
 
 
@@ -86,7 +84,6 @@ class MemoryTables:
         self.tables: Final[dict[bytes, MemoryTable]] = {}
 
     def table(self, name: bytes) -> MemoryTable:
-        """Return the table with this name; create it if it does not exist."""
         return self.tables.setdefault(name, MemoryTable())
 
     def records(self, table: bytes) -> Iterator[tuple[bytes, bytes]]:

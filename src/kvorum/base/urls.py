@@ -91,11 +91,9 @@ def is_loopback(host: str) -> bool:
     if host == "localhost" or host.endswith(".localhost"):
         return True
     try:
-        address = ip_address(host)
+        return ip_address(host).is_loopback  # also for ::ffff:127.0.0.1
     except ValueError:
         return False
-    mapped = getattr(address, "ipv4_mapped", None)
-    return address.is_loopback or (mapped is not None and mapped.is_loopback)
 
 
 def format_remote_address(peername: object) -> str:
@@ -209,19 +207,8 @@ def check_bind_urls(urls: Iterable[Url]) -> None:
             raise ValueError(f"expected IP in URL for binding ({url})")
 
 
-def check_host_urls(urls: Iterable[Url]) -> None:
-    """Raise ValueError for a URL without a host, which no client could connect to."""
-    for url in urls:
-        if not url.is_unix and not url.host:
-            raise ValueError(f"unexpected empty host ({url})")
-
-
 def parse_cluster(text: str) -> dict[str, tuple[Url, ...]]:
-    """Parse ``--initial-cluster`` into URLs by member name. Raises ValueError with etcd's text.
-
-    Args:
-        text: ``name=url,name=url,...``. A name may occur more than once.
-    """
+    """Parse ``name=url,name=url``, in which a name may occur again. Raises ValueError with etcd's text."""
     members: dict[str, list[str]] = {}
     for part in text.split(","):
         if part:

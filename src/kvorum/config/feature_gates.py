@@ -7,8 +7,7 @@ behaviour: etcd ``server/features/etcd_features.go``, ``pkg/featuregate``.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
-from typing import Final, final
+from typing import Final, NamedTuple, final
 
 from kvorum.base.golang import GoSyntaxError, parse_bool, quote
 
@@ -16,11 +15,7 @@ ALPHA: Final = "ALPHA"
 BETA: Final = "BETA"
 
 
-@final
-@dataclass(frozen=True, slots=True)
-class Feature:
-    """One feature: its stage, and whether it is on by default."""
-
+class Feature(NamedTuple):
     stage: str
     default: bool
 

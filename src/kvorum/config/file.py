@@ -179,7 +179,9 @@ def _value(flag: Flag, key: str, item: Node) -> Value | None:
 
 
 def _number(flag: Flag, key: str, item: Node) -> bool | int:
-    kind, value = flag.kind, _unquoted(item)
+    kind, value = flag.kind, item.value if isinstance(item, Scalar) else None
+    if isinstance(value, str):  # templates often add quotes
+        value = plain_value(value.strip(" \t\r\n"))
     if flag.name in _UNCHECKED and isinstance(item, Scalar) and value != item.value:
         raise ConfigFileError("its value is in quotes, which only releases of etcd without this key accept")
     if kind == BOOL:
@@ -198,13 +200,6 @@ def _number(flag: Flag, key: str, item: Node) -> bool | int:
         raise _mismatch(item, key, "a duration such as 100ms or 5s", show_value=True)
     wanted = f"a whole number from {low} to {high}" if type(value) is int else "a whole number"
     raise _mismatch(item, key, wanted, show_value=True)
-
-
-def _unquoted(item: Node) -> bool | int | float | str | None:
-    """Return the value that an item would have without quotes, which templates often add."""
-    if not isinstance(item, Scalar):
-        return None
-    return plain_value(item.value.strip(" \t\r\n")) if isinstance(item.value, str) else item.value
 
 
 def _text(item: Node, key: str, wanted: str) -> str:

@@ -293,11 +293,12 @@ def _automation(group: str) -> list[Flag]:
 
 
 def _experimental() -> list[Flag]:
-    group, note = "experimental feature", "Older name of --{}."
+    group, final = "experimental feature", {flag.name: flag for flag in _FINAL}
+    note = "Older name of --{}."
     renamed = [
-        Flag(old, _KINDS[old], _OLD_DEFAULTS[old], note.format(new), group)
+        Flag(old, final[new].kind, _OLD_DEFAULTS.get(new, final[new].default), note.format(new), group)
         for old, new in RENAMED_FLAGS.items()
-        if old.startswith("experimental-") and old not in _FROM_2_3
+        if old.startswith("experimental-") and new != "auto-compaction-retention"  # see ``_deprecated``
     ]
     return [
         *renamed,
@@ -363,13 +364,9 @@ RENAMED_FLAGS: Final[Mapping[str, str]] = {
     "log-output": "log-outputs",
 }
 """Old flag names and their new names. The old flag sets the new one, unless the new one is set as well."""
-_FROM_2_3: Final = frozenset(("experimental-auto-compaction-retention",))
+_OLD_DEFAULTS: Final = {"backend-bbolt-freelist-type": "array"}
 
 _FINAL: Final = [*_member(), *_clustering(), *_security(), *_auth(), *_operation(), *_features(), *_archive()]
-_KINDS: Final = {old: flag.kind for old, new in RENAMED_FLAGS.items() for flag in _FINAL if flag.name == new}
-_OLD_DEFAULTS: Final = {
-    old: flag.default for old, new in RENAMED_FLAGS.items() for flag in _FINAL if flag.name == new
-} | {"experimental-backend-bbolt-freelist-type": "array"}
 
 _SPECIAL: Final = [
     Flag("config-file", STRING, "", "Read the whole configuration from this YAML file."),

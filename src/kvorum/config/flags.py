@@ -47,8 +47,6 @@ class FlagError(Exception):
 
 
 class Flag(NamedTuple):
-    """One flag: its name, kind, default and help text."""
-
     name: str
     kind: str
     default: str
@@ -98,8 +96,10 @@ class Flag(NamedTuple):
                 return parse_duration(text)
             except ValueError as error:
                 raise ValueError(str(error) if full_error else "parse error") from None
-        if kind in (URLS, ORIGINS):
-            return self._urls(text)
+        if kind == URLS:
+            return _parse_url_list(text) if text else self.default_value
+        if kind == ORIGINS:
+            return ("*",) if text in ("*", "") else tuple(str(url) for url in _parse_url_list(text))
         if kind == NAMES:
             return tuple(sorted(set(text.split(","))))
         if kind == LIST:
@@ -125,13 +125,6 @@ class Flag(NamedTuple):
         raise ValueError(
             f"strconv.{go_name}: parsing {quote(text)}: {problem[1]}" if full_error else problem[0]
         )
-
-    def _urls(self, text: str) -> Value:
-        if self.kind == ORIGINS:
-            return ("*",) if text in ("*", "") else tuple(str(url) for url in _parse_url_list(text))
-        if not text:
-            return self.default_value
-        return _parse_url_list(text)
 
 
 def _parse_url_list(text: str) -> tuple[Url, ...]:
@@ -177,7 +170,9 @@ def parse_command_line(arguments: Sequence[str], table: Mapping[str, Flag]) -> C
         del words[0]
         if word == "--":
             break
-        name, equals, text = _split(word)
+        name, equals, text = word[1:].removeprefix("-").partition("=")
+        if not name or name[0] == "-":
+            raise FlagError(f"bad flag syntax: {word}")
         flag = table.get(name)
         if flag is None:
             if name in ("help", "h"):
@@ -190,25 +185,12 @@ def parse_command_line(arguments: Sequence[str], table: Mapping[str, Flag]) -> C
             if not words:
                 raise FlagError(f"flag needs an argument: -{name}")
             text = words.pop(0)
-        value, earlier = _parse(flag, text), values.get(name)
+        try:
+            value, earlier = flag.parse(text), values.get(name)
+        except ValueError as error:
+            what, where = ("boolean value", "for") if flag.kind == BOOL else ("value", "for flag")
+            raise FlagError(f"invalid {what} {quote(text)} {where} -{flag.name}: {error}") from None
         if (flag.kind == GATES or flag.adds) and isinstance(earlier, tuple) and isinstance(value, tuple):
             value = tuple(map(str, (*earlier, *value)))
         values[name] = value
     return CommandLine(values, tuple(words))
-
-
-def _split(word: str) -> tuple[str, bool, str]:
-    body = word[2:] if word.startswith("--") else word[1:]
-    if not body or body[0] in "-=":
-        raise FlagError(f"bad flag syntax: {word}")
-    name, equals, text = body.partition("=")
-    return name, bool(equals), text
-
-
-def _parse(flag: Flag, text: str) -> Value:
-    try:
-        return flag.parse(text)
-    except ValueError as error:
-        what = "boolean value" if flag.kind == BOOL else "value"
-        where = f"for -{flag.name}" if flag.kind == BOOL else f"for flag -{flag.name}"
-        raise FlagError(f"invalid {what} {quote(text)} {where}: {error}") from None

@@ -21,7 +21,7 @@ from typing import Final
 from kvorum.base.duration import HOUR, SECOND, Duration, parse_duration
 from kvorum.base.golang import MAX_INT64, quote
 from kvorum.base.presence import exists
-from kvorum.base.urls import Url, check_bind_urls, check_host_urls, format_cluster, parse_cluster
+from kvorum.base.urls import Url, check_bind_urls, format_cluster, parse_cluster
 from kvorum.config.feature_gates import FeatureGates, setting
 from kvorum.config.flag_support import GATES_WITHOUT_EFFECT, NO_EFFECT, UNSUPPORTED
 from kvorum.config.flag_table import FLAGS
@@ -192,7 +192,6 @@ class Config:
     grpc_keepalive_interval: Duration
     grpc_keepalive_timeout: Duration
     socket_reuse_port: bool
-    socket_reuse_address: bool
     cert_file: str
     key_file: str
     client_cert_auth: bool
@@ -415,20 +414,13 @@ class Config:
         )
 
     def validate(self) -> None:
-        """Check the values against each other, in etcd's order.
-
-        Raises:
-            ConfigError, FlagError: With etcd's text.
-        """
+        """Check the values against each other, with etcd's order and texts. Raises ConfigError, FlagError."""
         try:
-            check_bind_urls(self.listen_peer_urls)
-            check_bind_urls(self.listen_client_urls)
-            check_bind_urls(self.listen_client_http_urls)
-            check_bind_urls(self.listen_metrics_urls)
-            _check_advertised("--initial-advertise-peer-urls", self.advertise_peer_urls)
-            _check_advertised("--advertise-client-urls", self.advertise_client_urls)
+            check_bind_urls((*self.listen_peer_urls, *self.client_ports, *self.listen_metrics_urls))
         except ValueError as error:
             raise ConfigError(str(error)) from None
+        _check_advertised("--initial-advertise-peer-urls", self.advertise_peer_urls)
+        _check_advertised("--advertise-client-urls", self.advertise_client_urls)
         self._validate_cluster()
         self._validate_paths()
         self._validate_timing()
@@ -451,7 +443,9 @@ class Config:
             raise ConfigError(
                 f"distributed tracing configurition is not valid: (tracing sampling rate must be {limit})"
             )
-        self._refuse_unsupported()
+        for name, reason in UNSUPPORTED.items():
+            if self.values[name] != FLAGS[name].default_value:
+                raise FlagError(f"--{name} cannot be used: {reason}")
 
     def _validate_paths(self) -> None:
         """Refuse unexpanded variables where data would go, and file names that the locale cannot encode."""
@@ -520,11 +514,6 @@ class Config:
                 f"--auto-remove-after must be 0, or at least two election timeouts ({least_ms}ms)"
             )
 
-    def _refuse_unsupported(self) -> None:
-        for name, reason in UNSUPPORTED.items():
-            if self.values[name] != FLAGS[name].default_value:
-                raise FlagError(f"--{name} cannot be used: {reason}")
-
     def without_effect(self) -> dict[str, str]:
         """Return the flags and feature gates that were set but have no effect, each with the reason."""
         flags = {
@@ -592,8 +581,8 @@ class Config:
 
 
 def _check_advertised(flag: str, urls: Sequence[Url]) -> None:
-    try:
-        check_host_urls(urls)
-    except ValueError as error:
-        listed = ",".join(str(url) for url in urls)
-        raise ValueError(f'{flag} {quote(listed)} must be "host:port" ({error})') from None
+    """Refuse a URL without a host, which no client could connect to."""
+    for url in urls:
+        if not url.is_unix and not url.host:
+            listed = quote(",".join(map(str, urls)))
+            raise ConfigError(f'{flag} {listed} must be "host:port" (unexpected empty host ({url}))')

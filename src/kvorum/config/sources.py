@@ -6,7 +6,7 @@ error. Source of behaviour: etcd ``server/etcdmain/config.go`` and ``pkg/flags``
 """
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import fields
 from typing import Any, Final
 lazy from difflib import get_close_matches
@@ -47,13 +47,8 @@ def load(
 ) -> Config:
     """Return the configuration from the command line, the environment or a file, not yet validated.
 
-    Args:
-        arguments: The command line without the program's name.
-        environment: The process's environment variables.
-        log: Logs which variables are used and which are unknown, as etcd does.
-        read_file: Reads the configuration file.
-        default_host: Returns this machine's address, or an empty string if it is unknown. It is advertised
-            for a listener on 0.0.0.0.
+    ``log`` gets which variables are used and which are unknown, as in etcd. ``default_host`` returns this
+    machine's address, or "" if it is unknown. It is advertised for a listener on 0.0.0.0.
 
     Raises:
         FlagError: One line for the user, exit code 2.
@@ -65,7 +60,10 @@ def load(
     path = str(line.values.get("config-file") or environment.get("ETCD_CONFIG_FILE", ""))
     ignored: list[Ignored] = []
     if path:
-        ignored += _overridden(line.values, environment)
+        for name, flag in FLAGS.items():
+            if value := line.values.get(name, environment.get(flag.environment)):
+                source = _source(name, line.values)
+                ignored.append(Ignored(source, name, value, "is ignored beside a configuration file"))
         _warn_of_stray_text({_source("config-file", line.values): path}, "", log)
         in_file = _from_file(path, read_file, log, ignored)
         _warn_of_stray_text(dict(in_file.values()), "key ", log)
@@ -95,12 +93,6 @@ def load(
     config = _build(values, {name: sources[name] for name in given})
     refuse_ignored(config, ignored)
     return config
-
-
-def _overridden(line: Mapping[str, Value], environment: Mapping[str, str]) -> Iterator[Ignored]:
-    for name, flag in FLAGS.items():
-        if value := line.get(name, environment.get(flag.environment)):
-            yield Ignored(_source(name, line), name, value, "is ignored beside a configuration file")
 
 
 def _warn_of_stray_text(values: Mapping[str, object], prefix: str, log: Logger) -> None:
@@ -161,18 +153,15 @@ def _from_environment(
         if variable.startswith("ETCD_"):
             # Its value may be a secret, such as ETCD_ROOT_PASSWORD of some container images.
             shown = {"environment-variable": f"{variable}={HIDDEN}"}
-            log.warn("unrecognized environment variable", shown | _nearest_variable(variable))
+            known = [flag.environment for flag in FLAGS.values()]
+            found = get_close_matches(variable, known, n=1, cutoff=0.85)  # many are meant for other programs
+            if found and found[0] != variable:
+                shown["nearest-variable"] = found[0]
+            log.warn("unrecognized environment variable", shown)
             ignored.append(Ignored(f"variable {variable}", variable, environment[variable]))
     if problem:
         raise ConfigError(problem)
     return values
-
-
-def _nearest_variable(variable: str) -> dict[str, str]:
-    """Return a field of the log for a misspelled variable. Many others are meant for other programs."""
-    known = [flag.environment for flag in FLAGS.values()]
-    found = get_close_matches(variable, known, n=1, cutoff=0.85)
-    return {"nearest-variable": found[0]} if found and found[0] != variable else {}
 
 
 def _resolve_old_authorities(

@@ -107,12 +107,9 @@ def _scalar(text: str, tag: str | None, *, is_plain: bool) -> Scalar | None:
 
 
 def plain_value(text: str) -> bool | int | float | str | None:
-    """Return the value of a text that has neither quotes nor a tag."""
-    return _WORDS[text] if text in _WORDS else _number(text)
-
-
-def _number(text: str) -> int | float | str:
-    """Return the number that the text spells, or else the text. JSON makes integers of whole numbers."""
+    """Return the value of a text that has neither quotes nor a tag. JSON makes integers of whole numbers."""
+    if text in _WORDS:
+        return _WORDS[text]
     digits = text[0] + text[1:].replace("_", "")
     for parse in (parse_int, parse_uint):
         with suppress(GoSyntaxError, GoRangeError):
