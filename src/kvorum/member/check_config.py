@@ -91,12 +91,12 @@ def run(load: Callable[[Logger], Config]) -> int:
     for refusal in errors:
         if not (advice and _is_denied_data(refusal, config)):
             _say("error", str(refusal))
-    code = 1 if errors else 0
-    if not code:
-        for text in _self_repair(config, log):
-            _say("note", text)
-        sys.stderr.write("the configuration is valid\n" if _given(config) else _NOTHING_GIVEN)
-    return code
+    if errors:
+        return 1
+    for text in _self_repair(config, log):
+        _say("note", text)
+    sys.stderr.write("the configuration is valid\n" if _given(config) else _NOTHING_GIVEN)
+    return 0
 
 
 def _given(config: Config) -> set[str]:

@@ -63,7 +63,6 @@ class PeerCallbacks:
         return member_id in node.cluster.removed and member_id not in node.reconfigure.unsynced_removals
 
     def unreachable(self, member_id: int) -> None:
-        """Note that messages to a member were lost."""
         self.driver.unreachable(member_id)
 
     def peer_exited(self, member_id: int) -> None:
@@ -75,15 +74,12 @@ class PeerCallbacks:
         self.driver.not_sent(message)
 
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
-        """Note whether a snapshot has reached a member."""
         self.driver.snapshot_sent(member_id, ok)
 
     def removed_from_cluster(self, reporter: int) -> None:
-        """Handle another member's report that this one was removed from the cluster."""
         self.driver.node.reconfigure.removal_reported(reporter)
 
     def keeping_log(self) -> AbstractContextManager[None]:
-        """Delay the compaction of the Raft log, because a snapshot is about to be opened."""
         return self.source.keeping_log()
 
     async def open_snapshot(self, member_id: int, direct: bool) -> SnapshotToSend:

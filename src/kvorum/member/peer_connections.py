@@ -16,7 +16,7 @@ from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.settings import Config
 from kvorum.member.peer_callbacks import PeerCallbacks
 from kvorum.member.start.bootstrap import OpenedFiles
-from kvorum.member.start.fast_forward import FastForward
+from kvorum.member.start.fast_forward import fast_forward
 from kvorum.net.host_names import Connect, connect
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.tls.dial import ClientTls
@@ -133,7 +133,7 @@ class MemberTransport:
         for member in node.cluster.others():
             peers.add_peer(member.id, member.peer_urls)
         self._negotiation = Tasks(self._log).spawn(self._versions.run())
-        FastForward(driver, self._raft, self._config, self._log, active_peers=peers.active_peers).start()
+        fast_forward(driver, self._raft, self._config, self._log, active_peers=peers.active_peers)
 
     async def stop(self) -> None:
         if self._negotiation is not None:

@@ -57,7 +57,8 @@ class RunningNode:
         self.config, self.log, self._services, self._ports = config, log, starting.services, starting.ports
         self.opening, self.files, self._failed = opening, files, failed
         versions.check_not_older(files.cluster.version)
-        self._background: ThreadPoolExecutor | None = _background_thread()
+        self._background: ThreadPoolExecutor | None = ThreadPoolExecutor(1, "kvorum-background")
+        self._background.submit(bool)  # starts the thread now, because the system may have none left later
         add("background thread", stop=self._finish_jobs)
         self.syncs = SlowSyncs(files.disk_metrics.fsync_seconds.observe, loop.time, waited_for_cpu)
         self.writer = WalWriter(files.wal, loop, observe_write=files.disk_metrics.write_seconds.observe)
@@ -217,14 +218,7 @@ class RunningNode:
             raise self._failed.result()
 
 
-def _background_thread() -> ThreadPoolExecutor:
-    pool = ThreadPoolExecutor(1, "kvorum-background")
-    pool.submit(bool)  # starts the thread now, because the system may have none left later
-    return pool
-
-
 def _node_options(config: Config, starting: StartingMember) -> NodeOptions:
-    """Return the settings of the node."""
     return NodeOptions(
         heartbeat_seconds=config.heartbeat_interval_ms / 1000,
         election_seconds=config.election_timeout_ms / 1000,

@@ -103,10 +103,12 @@ class Security:
         config = self._config
         if not info.empty:
             self._log_tls("peer", info)
-        self._warn_about_plain_http(
-            "peer", "--peer-client-cert-auth", info, config.listen_peer_urls, ("http",)
-        )
-        _require_certificate(info, config.listen_peer_urls)
+        self._warn_about_plain_http("peer", info, config.listen_peer_urls)
+        for url in config.listen_peer_urls:
+            if url.secure and info.empty:
+                raise ListenError(
+                    f"cannot listen on TLS for {url.address}: KeyFile and CertFile are not presented"
+                )
         try:
             if not info.empty:
                 self.peers = ServerTls.load(info, self._log, check_addresses=True)
@@ -117,9 +119,7 @@ class Security:
 
     def _serve_clients(self, info: TlsInfo) -> None:
         config = self._config
-        self._warn_about_plain_http(
-            "client", "--client-cert-auth", info, config.client_ports, ("http", "unix")
-        )
+        self._warn_about_plain_http("client", info, config.client_ports)
         for url in config.client_ports:
             if url.secure and info.empty:
                 raise ListenError(
@@ -143,11 +143,10 @@ class Security:
         suites = list(self._config.cipher_suites)
         self._log.info(f"starting with {kind} TLS", {"tls-info": str(info), "cipher-suites": suites})
 
-    def _warn_about_plain_http(
-        self, kind: str, flag: str, info: TlsInfo, urls: Sequence[Url], schemes: tuple[str, ...]
-    ) -> None:
+    def _warn_about_plain_http(self, kind: str, info: TlsInfo, urls: Sequence[Url]) -> None:
+        flag = "--peer-client-cert-auth" if kind == "peer" else "--client-cert-auth"
         for url in urls:
-            if url.scheme not in schemes:
+            if url.secure or (url.is_unix and kind == "peer"):
                 continue
             if not info.empty:
                 self._log.warn(
@@ -170,11 +169,3 @@ class Security:
                     "a certificate cannot be used; issue it again, or remove it from the file",
                     {"file": path, "certificate-number": number, "error": reason},
                 )
-
-
-def _require_certificate(info: TlsInfo, urls: Sequence[Url]) -> None:
-    for url in urls:
-        if url.secure and info.empty:
-            raise ListenError(
-                f"cannot listen on TLS for {url.address}: KeyFile and CertFile are not presented"
-            )

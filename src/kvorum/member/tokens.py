@@ -39,6 +39,7 @@ class Tokens:
         kind, options = parse_token_options(option)
         self._log: Final = log
         self._options: Final = options
+        self._paths: Final = [options[name] for name in _NAMES if options.get(name)]
         self._task: asyncio.Task[None] | None = None
         self._jwt: JwtTokens | None = None
         self.failure = ""
@@ -52,8 +53,11 @@ class Tokens:
             unknown = sorted(set(options) - KNOWN_OPTIONS)
             if unknown:
                 log.warn("unknown JWT options", keys=unknown)
-            self._warn_about_readable_key()
-            self._stamp = self._file_stamp()
+            if (path := options.get("priv-key")) and readable_by_others(path):
+                log.warn(
+                    "the private key of the auth tokens is readable by all users of this machine", path=path
+                )
+            self._stamp = list(map(stamp_of, self._paths))
             self.provider = self._jwt = JwtTokens(self._read_keys(), parse_ttl(options), time.time)
 
     def start(self) -> None:
@@ -63,19 +67,6 @@ class Tokens:
     def stop(self) -> None:
         if self._task is not None:
             self._task.cancel()
-
-    def _paths(self) -> list[str]:
-        return [self._options[name] for name in _NAMES if self._options.get(name)]
-
-    def _file_stamp(self) -> list[object]:
-        return list(map(stamp_of, self._paths()))
-
-    def _warn_about_readable_key(self) -> None:
-        path = self._options.get("priv-key")
-        if path and readable_by_others(path):
-            self._log.warn(
-                "the private key of the auth tokens is readable by all users of this machine", path=path
-            )
 
     def _read_keys(self) -> JwtKeys:
         public, private = (
@@ -107,9 +98,9 @@ class Tokens:
 
     def _changed_keys(self) -> JwtKeys | None:
         """Return the keys if a file has changed."""
-        known, self._stamp = self._stamp, self._file_stamp()
+        known, self._stamp = self._stamp, list(map(stamp_of, self._paths))
         if self._stamp == known:
             return None
-        for path in self._paths():
+        for path in self._paths:
             check_reloadable(path)
         return self._read_keys()

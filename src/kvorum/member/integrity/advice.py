@@ -83,7 +83,6 @@ def silence(silent: Silent) -> str:
 
 
 def listing_of(entry: MemberInfo) -> str:
-    """Say where the cluster lists a member."""
     return f"the cluster lists {entry.name} ({hex_id(entry.id)}) at {', '.join(entry.peer_urls)}"
 
 
@@ -454,7 +453,6 @@ def _serves_apart(copy: PeerStatus, own: PeerStatus) -> bool:
 
 
 def several_histories(evidence: Evidence, *, remembers_absent: bool = False) -> Finding | None:
-    """Describe the histories, if there are several."""
     cause, situation = _several_histories(evidence), _at(evidence.own, Obstacle.HISTORIES)
     return advise(situation._replace(remembers_absent=remembers_absent), cause) if cause else None
 

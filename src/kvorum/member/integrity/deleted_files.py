@@ -159,7 +159,6 @@ class DeletedFiles:
         return self._writer.busy
 
     def stalled_seconds(self) -> float:
-        """Return how long the disk has been working on a batch."""
         return self._writer.stalled_seconds()
 
     def submit(self, batch: Batch, done: Written) -> None:

@@ -1,9 +1,10 @@
 """Describes a member's files before Raft starts. Damaged ones may hold data that no other member has."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from hashlib import sha256
+from itertools import chain
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -11,7 +12,6 @@ from google.protobuf.message import DecodeError
 from kvorum.base.presence import exists
 from kvorum.base.steps import finish
 from kvorum.cluster import conf_changes
-from kvorum.cluster.conf_changes import BadContextError, Change
 from kvorum.cluster.membership import Cluster
 from kvorum.config.settings import Config
 from kvorum.errors import EtcdError
@@ -19,9 +19,9 @@ from kvorum.member.integrity.history import EMPTY, FIRST_TERM, UNKNOWN, LogHisto
 from kvorum.member.integrity.records import FileCondition, MemberRecords
 from kvorum.member.integrity.status import FileState, PeerStatus, Promise
 from kvorum.member.start.bootstrap import OpenedFiles
+from kvorum.member.start.catch_up_check import changes_in
 from kvorum.proto.etcdserver_pb2 import Metadata
-from kvorum.raft.codec import CodecError, conf_change_of
-from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, ENTRY_CONF_CHANGE, Entry
+from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, Entry
 from kvorum.server.checks.state_hash import hash_tables
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
@@ -126,7 +126,8 @@ def describe(process: PeerStatus, parts: OpenedFiles, history: LogHistory) -> tu
     """Return the status of a member that has opened its files, and the IDs that it knows to be removed."""
     raft, cluster = parts.raft, parts.cluster
     members, removed, returning = dict(cluster.members), set(cluster.removed), dict(cluster.returning)
-    for change in _changes(entry for entry in raft.unapplied_entries() if entry.index <= raft.commit):
+    committed = (entry for entry in raft.unapplied_entries() if entry.index <= raft.commit)
+    for change in chain.from_iterable(changes_in(committed)):
         with suppress(EtcdError):  # such an entry has no effect
             conf_changes.check(members, removed, change, cluster.max_learners)
             members = conf_changes.members_after(members, change)
@@ -142,15 +143,6 @@ def describe(process: PeerStatus, parts: OpenedFiles, history: LogHistory) -> tu
     )
     whole = history.extended(raft.entries_after(history.end))
     return with_log(status, whole, Promise(raft.term, raft.synced_state.vote, 0, raft.commit)), removed
-
-
-def _changes(entries: Iterable[Entry]) -> list[Change]:
-    changes = []
-    for entry in entries:
-        if entry.type == ENTRY_CONF_CHANGE:
-            with suppress(CodecError, BadContextError):
-                changes += conf_changes.decode_steps(conf_change_of(entry))
-    return changes
 
 
 def describe_remains(process: PeerStatus, config: Config, records: MemberRecords) -> PeerStatus:
@@ -178,9 +170,8 @@ def describe_remains(process: PeerStatus, config: Config, records: MemberRecords
             store = Store.open(str(config.database_path), clock=float, read_only=True, with_keys=False)
             try:
                 committed = max(committed, store.applied.index)
-                if (
-                    store.applied.term > FIRST_TERM or store.revision > 1
-                ):  # otherwise it has only the founders
+                # Otherwise the database has only the founders.
+                if store.applied.term > FIRST_TERM or store.revision > 1:
                     log = log.after_snapshot(store.applied.index, store.applied.term)
                 status = replace(status, members=tuple(Cluster(0, 0, store).listed()))
             finally:

@@ -91,9 +91,8 @@ def needs_no_more_responses(state: DataState, seen: Observation) -> bool:
     if state is not DataState.CHECKING or own.files is not FileState.INTACT or own.entry is None:
         return False
     peers = Evidence(own, seen.peers).same_history
-    etcd = [
-        peer.member_id for peer in peers if peer.state == FOREIGN
-    ]  # only a follower can say that it leads
+    # Only a follower can say that a member of etcd leads.
+    etcd = [peer.member_id for peer in peers if peer.state == FOREIGN]
     heads = [peer for peer in peers if peer.is_current and peer.leader in (peer.member_id, *etcd)]
     is_in_use = any(own.member_id in peer.connected for peer in peers)
     may_be_clone = is_in_use and tuple(sorted(own.entry.peer_urls)) in seen.silent

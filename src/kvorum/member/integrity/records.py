@@ -66,10 +66,6 @@ def generation_of(path: str) -> int:
     return 0
 
 
-def _free_bytes(path: str) -> int:
-    return disk_space(path).free
-
-
 @final
 @dataclass(frozen=True)
 class FileSystem:
@@ -78,7 +74,7 @@ class FileSystem:
     disk: Disk
     generation_of: Callable[[str], int] = generation_of
     remove_tree: Callable[[str], None] = shutil.rmtree
-    free_bytes: Callable[[str], int] = _free_bytes
+    free_bytes: Callable[[str], int] = lambda path: disk_space(path).free
     wall_clock: Callable[[], float] = time.time
 
 
@@ -137,17 +133,14 @@ class MemberRecords:
 
     @property
     def has_log(self) -> bool:
-        """Whether the directory has a log."""
         return segments.exists(str(self._config.wal_path), self.disk)
 
     @property
     def has_database(self) -> bool:
-        """Whether the directory has a database."""
         return exists(layout.database_file(self._config.snap_path))
 
     @property
     def has_data(self) -> bool:
-        """Whether the directory has a log, a database or ``.snap`` files."""
         return self.has_log or self.has_database or has_snapshots(self._config, self.disk)
 
     @property
@@ -174,7 +167,7 @@ class MemberRecords:
         return None if is_old else request, members
 
     def drop_next_start(self) -> None:
-        self._drop(layout.NEXT_START_FILE)
+        self._drop(self._config.data_dir, layout.NEXT_START_FILE)
 
     def place(self) -> tuple[int, ...]:
         """Return a value that changes when another directory or volume takes the data directory's path."""
@@ -185,12 +178,12 @@ class MemberRecords:
 
     def drop_confirmation(self) -> bool:
         """Delete the file ``never-served``, and return whether it existed."""
-        return self._drop(layout.NEVER_SERVED_FILE)
+        return self._drop(self._config.data_dir, layout.NEVER_SERVED_FILE)
 
-    def _drop(self, name: str) -> bool:
-        if exists := self.disk.exists(path := os.path.join(self._config.data_dir, name)):
+    def _drop(self, folder: str | Path, name: str) -> bool:
+        if exists := self.disk.exists(path := os.path.join(folder, name)):
             self.disk.unlink(path)
-            self.disk.sync_dir(self._config.data_dir)
+            self.disk.sync_dir(str(folder))
         return exists
 
     def listing(self) -> list[object]:
@@ -212,7 +205,6 @@ class MemberRecords:
         return own_directory.is_replaced(self._config.member_path)
 
     def identity(self) -> LastStart:
-        """Return what the last start has recorded."""
         path = self._config.member_path / layout.IDENTITY_FILE
         if not self._has(path.name):
             return LastStart()
@@ -260,16 +252,13 @@ class MemberRecords:
             small_files.replace(self.disk, self._config.member_path / layout.IDENTITY_FILE, content)
         except OSError as error:
             # On a full disk, the member can still serve from the space that its log has reserved.
-            is_same = self.identity() in (
-                start,
-                start._replace(member_id=0),
-            )  # 0.3.0 may have left none
+            is_same = self.identity() in (start, start._replace(member_id=0))  # 0.3.0 may have left none
             if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not is_same:
                 raise
         self.drop_confirmation()
-        self._remove(layout.RETIRED_FILE)
+        self._drop(self._config.member_path, layout.RETIRED_FILE)
         if start.condition.files is FileState.INTACT:
-            self._remove(layout.LOST_LOG_FILE)
+            self._drop(self._config.member_path, layout.LOST_LOG_FILE)
 
     def retirement(self) -> FileCondition | None:
         """Return why the member must not start under its ID, if it must not."""
@@ -299,7 +288,6 @@ class MemberRecords:
         small_files.write(self.disk, self._config.member_path / layout.PEERS_FILE, content, is_durable=False)
 
     def history(self) -> SavedHistory:
-        """Return the history as last saved."""
         found = small_files.read(self.disk, self._config.member_path / layout.HISTORY_FILE)
         if found is None:
             return SavedHistory()
@@ -307,7 +295,6 @@ class MemberRecords:
         return SavedHistory(found["member_id"], found["cluster_id"], history, found["stays_learner"])
 
     def save_history(self, saved: SavedHistory) -> None:
-        """Save what ``history`` returns."""
         content = saved._asdict() | saved.history._asdict() | {"marks": encode_marks(saved.history.marks)}
         del content["history"]
         with self._saving_history:
@@ -315,11 +302,3 @@ class MemberRecords:
 
     def _has(self, name: str) -> bool:
         return self.disk.exists(str(self._config.member_path / name))
-
-    def _remove(self, *names: str) -> None:
-        member = self._config.member_path
-        present = list(filter(self._has, names))
-        for name in present:
-            self.disk.unlink(str(member / name))
-        if present:
-            self.disk.sync_dir(str(member))

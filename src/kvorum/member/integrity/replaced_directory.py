@@ -167,7 +167,6 @@ class DirectoryWatch:
         self._task: Final = asyncio.create_task(self._run(directory, deleted, reporter))
 
     def stop(self) -> None:
-        """End the checks."""
         self._task.cancel()
 
     async def _run(self, directory: OwnDirectory, deleted: DeletedFiles, reporter: _Reporter) -> None:

@@ -67,7 +67,6 @@ class RepairReporter:
 
     @property
     def problems(self) -> Problems:
-        """The member's problems."""
         return self._repair.problems if self.node is None else self.node.problems
 
     def bind(self, metrics: Metrics) -> None:

@@ -263,9 +263,7 @@ class StartCheck:
                 await self._found(action.cluster_id or checks.new_id())
             case states.TakeId(cluster, member):
                 config, client = checks.config, checks.host.client
-                if (
-                    config.initial_cluster_state == "existing"
-                ):  # during its founding, a cluster has no version
+                if config.initial_cluster_state == "existing":  # a founding cluster has no version yet
                     await joining.check_compatible(config, cluster.members, member.id, client, self._log)
                 await self._create(cluster.cluster_id, member.id, cluster.members)
             case states.Join():

@@ -91,11 +91,9 @@ def announced(state: DataState, files: FileState, *, has_raft: bool) -> str:
         return status.RUNNING if has_raft else status.STARTING
     if files is FileState.BLANK:
         return status.BLANK
-    is_starting = state in (DataState.UNREAD, DataState.CHECKING) and files in (
-        FileState.UNREAD,
-        FileState.INTACT,
-    )
-    return status.STARTING if is_starting else status.RETIRED
+    if state in (DataState.UNREAD, DataState.CHECKING) and files in (FileState.UNREAD, FileState.INTACT):
+        return status.STARTING
+    return status.RETIRED
 
 
 class Directory(Enum):

@@ -45,11 +45,7 @@ _UNLOCK_SECONDS: Final = 3.0
 
 
 def prepare(arguments: Sequence[str], environment: MutableMapping[str, str]) -> list[str]:
-    """Return the complete command line for an ephemeral member, and tie it to the parent process.
-
-    Raises:
-        FlagError: A flag is invalid.
-    """
+    """Return the complete command line, and tie the member to the parent process. Raises FlagError."""
     for name in [name for name in environment if name.startswith("ETCD_")]:
         del environment[name]
     parent = os.getppid()
@@ -73,11 +69,7 @@ def prepare(arguments: Sequence[str], environment: MutableMapping[str, str]) -> 
 
 
 def complete_flags(arguments: Sequence[str]) -> list[str]:
-    """Return the command line of a cluster of one, on free ports unless the arguments say otherwise.
-
-    Raises:
-        FlagError: A flag is invalid.
-    """
+    """Return the command line of a cluster of one, by default on free ports. Raises FlagError."""
     given = parse_command_line(arguments, FLAGS).values
     if "config-file" in given:
         raise FlagError("--ephemeral cannot be used with --config-file, which replaces all flags")
@@ -134,21 +126,16 @@ def _set_failpoints() -> None:
             if name == CLOCK:
                 clock_steps.step(float(terms))
             else:
-                _replace_terms(name, terms)
+                woken = failpoint.woken(name)
+                if terms:
+                    failpoint.set_terms(name, terms)
+                else:
+                    failpoint.clear_terms(name)
+                woken.set()  # ends the sleeps of the former terms
         except KeyError, ValueError:
             _print("invalid")
         else:
             _print(line)
-
-
-def _replace_terms(name: str, terms: str) -> None:
-    """Set or disable a failpoint, and end the sleeps of its former terms. Raises KeyError, ValueError."""
-    woken = failpoint.woken(name)
-    if terms:
-        failpoint.set_terms(name, terms)
-    else:
-        failpoint.clear_terms(name)
-    woken.set()
 
 
 def _print(line: str) -> bool:

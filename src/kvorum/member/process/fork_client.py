@@ -3,7 +3,6 @@
 import atexit
 import json
 import os
-import select
 import shutil
 import signal
 import socket
@@ -14,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, final
 
-from kvorum.member.process.fork_server import LENGTH_BYTES, NUMBER_BYTES
+from kvorum.member.process.fork_server import LENGTH_BYTES, NUMBER_BYTES, readable
 from kvorum.runtime.system import interpreter
 
 _BEGIN: Final = """
@@ -97,7 +96,7 @@ class MemberProcess:
                 os.kill(self.pid, number)
 
     def _ended(self, timeout: float | None) -> int | None:
-        if self._status is None and self._has_report(timeout):
+        if self._status is None and readable(self._reports, seconds=timeout):
             if not self.is_own:
                 return -signal.SIGKILL  # the real status is in the pipe only once, and the owner needs it
             with self._lock:
@@ -106,11 +105,6 @@ class MemberProcess:
                     self.is_orphan = status is None
                     self._status = -signal.SIGKILL if status is None else status
         return self._status
-
-    def _has_report(self, timeout: float | None) -> bool:
-        poll = select.poll()
-        poll.register(self._reports, select.POLLIN)
-        return bool(poll.poll(None if timeout is None else timeout * 1000))
 
     def _number(self) -> int | None:
         text = os.read(self._reports, NUMBER_BYTES)
@@ -159,13 +153,7 @@ class Starter:
         directory: str,
         standard: tuple[int, int, int],
     ) -> MemberProcess:
-        """Start ``kvorum`` with these arguments after the program's name.
-
-        Args:
-            arguments: The command line, with the program's name.
-            env: All its environment variables.
-            directory: Its working directory.
-            standard: Descriptors for its input, output and errors.
+        """Start ``kvorum``. ``arguments`` begin with its name; ``standard`` are input, output and errors.
 
         Raises:
             RuntimeError, OSError: The process that starts members has ended.

@@ -58,7 +58,7 @@ class ForkServer:
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(self._child_ended, warn_on_full_buffer=False)
         while os.getppid() == self._program:
-            ready = _readable(self._requests.fileno(), self._children)
+            ready = readable(self._requests.fileno(), self._children)
             if self._children in ready:
                 os.read(self._children, 4096)
                 self._reap()
@@ -108,18 +108,18 @@ class ForkServer:
                 os.kill(pid, number)
         deadline = time.monotonic() + _STOP_SECONDS
         while self._running and time.monotonic() < deadline:
-            _readable(self._children)
+            readable(self._children)
             self._reap()
         for pid in self._running:
             os.kill(pid, signal.SIGKILL)
 
 
-def _readable(*descriptors: int) -> list[int]:
+def readable(*descriptors: int, seconds: float | None = _PARENT_CHECK_SECONDS) -> list[int]:
     """Wait a while for descriptors to be readable. ``select`` would refuse the numbers above 1023."""
     poll = select.poll()
     for descriptor in descriptors:
         poll.register(descriptor, select.POLLIN)
-    return [descriptor for descriptor, _ in poll.poll(_PARENT_CHECK_SECONDS * 1000)]
+    return [descriptor for descriptor, _ in poll.poll(None if seconds is None else seconds * 1000)]
 
 
 def _tell(pipe: int, number: int) -> None:

@@ -44,7 +44,7 @@ SWITCH_INTERVAL_SECONDS: Final = 0.0005
 batch."""
 
 _REJOIN_STOP_SECONDS: Final = 60.0
-_STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+_STOP_SIGNALS: Final = {signal.SIGTERM: "terminated", signal.SIGINT: "interrupt"}  # with Go's names
 _SIGNAL_TURNS: Final = 3
 """Turns of the event loop within which a signal that has arrived reaches its callback."""
 
@@ -132,7 +132,7 @@ async def _run(
         _exit_now(log, member.failed.result())
     received = received_signal.result() if received_signal.done() else None
     if received is not None:
-        log.info("received signal; shutting down", signal=_signal_name(received))
+        log.info("received signal; shutting down", signal=_STOP_SIGNALS[received])
     starting.cancel()
     log.info("closing etcd server", names)
     stopping = loop.create_task(member.stop())
@@ -253,8 +253,3 @@ def _exit_now(log: Logger, error: BaseException) -> NoReturn:
         log.fatal("internal error: invariant violated; shutting down", error=error)
     sys.stderr.flush()
     os._exit(1)
-
-
-def _signal_name(number: signal.Signals) -> str:
-    """Return the name that Go gives a signal."""
-    return {signal.SIGTERM: "terminated", signal.SIGINT: "interrupt"}[number]

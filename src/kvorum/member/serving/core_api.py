@@ -79,7 +79,12 @@ class CoreApi:
             snapshots=host.snapshots,
             check_member_change=self.v2_auth.membership.check_call,
         )
-        self.grpc_health: Final = _grpc_health(host)
+        health = HealthService()
+        self.grpc_health: Final = health
+        health.install(grpc)
+        if config.features.is_enabled("StopGRPCServiceOnDefrag"):  # clients then go to other members
+            defragmenter = node.background_jobs.defragmenter
+            defragmenter.on_change = lambda is_busy: health.set_status(NOT_SERVING if is_busy else SERVING)
         ReflectionService(grpc).install()
         view = NodeHealth(node, float(config.request_timeout.seconds), host.peers)
         self._probes: Final = HealthHandlers(view, log, view.refusal)
@@ -148,13 +153,3 @@ def _v2_auth(host: Host, passwords: PasswordHasher) -> V2Auth:
     return V2Auth(
         credentials, access, MembershipAccess(v3_users, access, guard, catch_up, node.position, log)
     )
-
-
-def _grpc_health(host: Host) -> HealthService:
-    """Serve the status of this member. A feature gate sends clients elsewhere while it defragments."""
-    health = HealthService()
-    health.install(host.ports.grpc)
-    if host.config.features.is_enabled("StopGRPCServiceOnDefrag"):
-        defragmenter = host.node.background_jobs.defragmenter
-        defragmenter.on_change = lambda is_running: health.set_status(NOT_SERVING if is_running else SERVING)
-    return health

@@ -15,7 +15,6 @@ from typing import Any, Final, final
 from kvorum.runtime import failpoint
 
 MAX_BODY_BYTES: Final = 64 * 1024
-"""Largest accepted request body."""
 _NOT_FOUND: Final = "failpoint: failpoint does not exist"
 _DISABLED: Final = "failpoint: failpoint is disabled"
 
@@ -49,7 +48,6 @@ class _Handler(BaseHTTPRequestHandler):
         return is_valid
 
     def do_GET(self) -> None:
-        """List all failpoints, or return one."""
         name = self.path[1:]
         with failpoint.answering:
             if not name:
@@ -67,7 +65,6 @@ class _Handler(BaseHTTPRequestHandler):
                 self._answer(200, str(found[1]) if name.endswith("/count") else found[0] + "\n")
 
     def do_PUT(self) -> None:
-        """Set one or several failpoints."""
         length = self.headers.get("Content-Length", "0")
         if not length.isdecimal() or len(length) > 20 or int(length) > MAX_BODY_BYTES:
             self.close_connection = True
@@ -92,7 +89,6 @@ class _Handler(BaseHTTPRequestHandler):
                 self._answer(204)
 
     def do_DELETE(self) -> None:
-        """Disable a failpoint."""
         with failpoint.answering:
             try:
                 reason = "" if failpoint.clear_terms(self.path[1:]) else _DISABLED
@@ -104,7 +100,6 @@ class _Handler(BaseHTTPRequestHandler):
                 self._answer(204)
 
     def do_POST(self) -> None:
-        """Refuse the method."""
         self.close_connection = True
         self._answer(405, "Method not allowed\n")
 

@@ -5,14 +5,14 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from itertools import count, permutations
-from typing import Any, Final, final
+from typing import Final, final
 
 from kvorum import ETCD_VERSION, __version__
 from kvorum.api.http.health import HealthHandlers
 from kvorum.base.fault_tolerance import fault_tolerance
 from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.config.feature_gates import GATES, FeatureGates
-from kvorum.member.start.bootstrap import DiskMetrics, OpenedFiles
+from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.runtime.system.build import COMMIT
 from kvorum.server.driver import Driver
@@ -71,16 +71,13 @@ class NodeHealth:
         return self._node.stalls.active_since(member_id) is not None or (peer is not None and peer.is_heard)
 
     def set_terminating(self, is_terminating: bool) -> None:
-        """Tell the other members whether this one only waits for its turn to stop."""
         self._peers.is_terminating = is_terminating
 
     def has_staying_peer(self) -> bool:
-        """Return whether another voter is connected, and is not terminating."""
         peers = (self._peers.peer(voter.id) for voter in self._node.cluster.voters())
         return any(peer and peer.link.status.is_active and not peer.is_terminating for peer in peers)
 
     def alarms(self) -> Sequence[str]:
-        """Return the names of raised alarms, one for each type."""
         return self._node.alarms.names()
 
     def refusal(self) -> str:
@@ -89,7 +86,6 @@ class NodeHealth:
         return "" if integrity.may_acknowledge else integrity.refusal().message
 
     def serializable_read(self) -> None:
-        """Read one key of this member's store."""
         self._node.store.read().range(b"health", b"", count_only=True)
 
     async def linearizable_read(self) -> None:
@@ -138,19 +134,71 @@ def bind_metrics(
     quota_bytes: int,
     features: FeatureGates,
 ) -> None:
-    node = driver.node
-    bind = metrics.bind
-    store = parts.store
+    node, bind = driver.node, metrics.bind
     bind_process(metrics)
     bind_calls(metrics, observer)
-    bind("kvorum_problem", node.problems.gauges)
-    bind("etcd_disk_wal_write_bytes_total", lambda: parts.wal.bytes_written)
-    _bind_disk(metrics, parts.disk_metrics)
+    _bind_storage(metrics, parts)
     _bind_background_jobs(metrics, node)
-    _bind_durations(metrics, node)
-    defragmenter = node.background_jobs.defragmenter
-    bind("etcd_disk_backend_defrag_duration_seconds", defragmenter.seconds)
-    bind("etcd_disk_defrag_inflight", lambda: int(defragmenter.is_running))
+    _bind_watches(metrics, driver)
+    _bind_leases(metrics, node)
+    _bind_v2(metrics, node)
+    _bind_raft(metrics, driver)
+    _bind_memory(metrics, node, parts)
+
+    def requests() -> Mapping[Labels, MetricValue]:
+        return {
+            (version, kind): calls
+            for version, client in observer.clients.items()
+            for kind, calls in (("unary", client.unary), ("stream", client.stream))
+            if calls
+        }
+
+    def cluster_version() -> Mapping[Labels, MetricValue]:
+        return {(".".join(version.split(".")[:2]),): 1} if (version := node.cluster.version) else {}
+
+    bind("kvorum_problem", node.problems.gauges)
+    bind("etcd_debugging_auth_revision", lambda: node.auth.store.revision)
+    bind("etcd_server_client_requests_total", requests)
+    bind("etcd_server_range_duration_seconds", lambda: node.times.ranges.ranges.by_labels)
+    bind("etcd_server_request_duration_seconds", lambda: node.times.requests.by_labels)
+    bind("etcd_server_quota_backend_bytes", lambda: quota_bytes)
+    bind("kvorum_quota_alarm", lambda: int(node.alarms.is_raised(NOSPACE)))
+    bind("kvorum_quota_used_bytes", lambda: node.store.backend.quota_used_bytes)
+    bind("etcd_server_health_success", lambda: health.successes)
+    bind("etcd_server_health_failures", lambda: health.failures)
+    bind("etcd_server_healthcheck", lambda: dict[Labels, int](health.last_result.items()))
+    bind("etcd_server_healthchecks_total", lambda: dict[Labels, int](health.results.items()))
+    enabled: dict[Labels, int] = {
+        (name, gate.stage): int(features.is_enabled(name)) for name, gate in GATES.items()
+    }
+    bind("etcd_server_feature_enabled", lambda: enabled)
+    bind("etcd_server_version", lambda: {(ETCD_VERSION,): 1})
+    bind("kvorum_build_info", lambda: {(COMMIT, __version__): 1})
+    bind("etcd_cluster_version", cluster_version)
+    bind("etcd_server_go_version", lambda: {(f"python{sys.version.split()[0]}",): 1})
+    for name in _PROXY_METRICS:
+        bind(f"etcd_grpc_proxy_{name}", lambda: 0)
+    scrapes = count()  # the earlier ones; the event loop renders one page at a time, and refuses none
+    bind("promhttp_metric_handler_requests_in_flight", lambda: 1)
+    bind(
+        "promhttp_metric_handler_requests_total", lambda: {("200",): next(scrapes), ("500",): 0, ("503",): 0}
+    )
+
+
+def _bind_storage(metrics: Metrics, parts: OpenedFiles) -> None:
+    bind, disk, store = metrics.bind, parts.disk_metrics, parts.store
+    bind("etcd_disk_wal_write_bytes_total", lambda: parts.wal.bytes_written)
+    bind("etcd_disk_wal_fsync_duration_seconds", disk.fsync_seconds)
+    bind("etcd_disk_wal_write_duration_seconds", disk.write_seconds)
+    # A commit of LMDB only writes and syncs pages: it has changed them before.
+    bind("etcd_disk_backend_commit_duration_seconds", disk.commit_seconds)
+    bind("etcd_debugging_disk_backend_commit_write_duration_seconds", disk.commit_seconds)
+    for phase in ("rebalance", "spill"):
+        name = f"etcd_debugging_disk_backend_commit_{phase}_duration_seconds"
+        bind(name, lambda: _without_duration(disk.commit_seconds))
+    bind("etcd_debugging_snap_save_marshalling_duration_seconds", disk.snap_encode)
+    bind("etcd_debugging_snap_save_total_duration_seconds", disk.snap_save)
+    bind("etcd_snap_fsync_duration_seconds", disk.snap_fsync)
     for name in ("etcd_mvcc_db_total_size_in_bytes", "etcd_debugging_mvcc_db_total_size_in_bytes"):
         bind(name, lambda: max(store.backend.size, store.backend.size_in_use))
     bind("etcd_mvcc_db_total_size_in_use_in_bytes", lambda: store.backend.size_in_use)
@@ -165,42 +213,6 @@ def bind_metrics(
     bind("etcd_debugging_mvcc_compact_revision", lambda: store.compact_revision)
     bind("etcd_debugging_mvcc_db_compaction_keys_total", lambda: store.compactions.deleted)
     bind("etcd_debugging_mvcc_total_put_size_in_bytes", lambda: store.counters.put_bytes)
-    bind("etcd_debugging_auth_revision", lambda: node.auth.store.revision)
-    _bind_clients(metrics, observer)
-    _bind_watches(metrics, driver)
-    _bind_leases(metrics, node)
-    _bind_v2(metrics, node)
-    _bind_raft(metrics, driver)
-    _bind_quota(metrics, node, quota_bytes)
-    bind("etcd_server_health_success", lambda: health.successes)
-    bind("etcd_server_health_failures", lambda: health.failures)
-    bind("etcd_server_healthcheck", lambda: _with_labels(health.last_result))
-    bind("etcd_server_healthchecks_total", lambda: _with_labels(health.results))
-    enabled = {(name, gate.stage): int(features.is_enabled(name)) for name, gate in GATES.items()}
-    bind("etcd_server_feature_enabled", lambda: _with_labels(enabled))
-    bind("etcd_server_id", lambda: {(hex_id(node.position.member_id),): 1})
-    _bind_versions(metrics, node)
-    for name in _PROXY_METRICS:
-        bind(f"etcd_grpc_proxy_{name}", lambda: 0)
-    _bind_scrapes(metrics)
-    _bind_memory(metrics, node, parts)
-
-
-def _bind_versions(metrics: Metrics, node: Node) -> None:
-    bind = metrics.bind
-    bind("etcd_server_version", lambda: {(ETCD_VERSION,): 1})
-    bind("kvorum_build_info", lambda: {(COMMIT, __version__): 1})
-    bind("etcd_cluster_version", lambda: {(_short(node.cluster.version),): 1} if node.cluster.version else {})
-    bind("etcd_server_go_version", lambda: {(f"python{sys.version.split()[0]}",): 1})
-
-
-def _bind_scrapes(metrics: Metrics) -> None:
-    """Count the earlier scrapes. The event loop renders one page at a time, and refuses none."""
-    scrapes = count()
-    metrics.bind("promhttp_metric_handler_requests_in_flight", lambda: 1)
-    metrics.bind(
-        "promhttp_metric_handler_requests_total", lambda: {("200",): next(scrapes), ("500",): 0, ("503",): 0}
-    )
 
 
 def _bind_memory(metrics: Metrics, node: Node, parts: OpenedFiles) -> None:
@@ -223,12 +235,16 @@ def _bind_memory(metrics: Metrics, node: Node, parts: OpenedFiles) -> None:
 
 
 def _bind_raft(metrics: Metrics, driver: Driver) -> None:
-    node = driver.node
-    bind = metrics.bind
+    node, bind = driver.node, metrics.bind
+
+    def known_peers() -> Mapping[Labels, MetricValue]:
+        known = dict.fromkeys(node.cluster.removed, 0) | dict.fromkeys(node.cluster.members, 1)
+        return {(hex_id(node.position.member_id), hex_id(one)): value for one, value in known.items()}
+
     bind("etcd_server_has_leader", lambda: int(node.position.leader != 0))
     bind("etcd_server_heartbeat_send_failures_total", lambda: node.stalls.late_heartbeats_total)
     bind("etcd_server_snapshot_apply_in_progress_total", lambda: int(driver.snapshots.is_installing))
-    bind("etcd_network_known_peers", lambda: _known_peers(node))
+    bind("etcd_network_known_peers", known_peers)
     bind("etcd_server_is_leader", lambda: int(node.position.is_leader))
     bind("etcd_server_is_learner", lambda: int(node.cluster.is_learner))
     bind("etcd_server_learner_promote_successes", lambda: node.reconfigure.promotions_total)
@@ -237,22 +253,11 @@ def _bind_raft(metrics: Metrics, driver: Driver) -> None:
     bind("etcd_server_proposals_committed_total", lambda: node.position.committed_index)
     bind("etcd_server_proposals_pending", lambda: node.proposer.proposals.pending)
     bind("etcd_server_proposals_failed_total", lambda: node.proposer.proposals.failed_total)
+    bind("etcd_server_apply_duration_seconds", lambda: node.times.apply.durations.by_labels)
+    bind("etcd_server_slow_apply_total", lambda: node.times.apply.slow_total)
+    bind("etcd_server_id", lambda: {(hex_id(node.position.member_id),): 1})
     bind("etcd_server_read_indexes_failed_total", lambda: node.reader.linearizable.failed_total)
     bind("etcd_server_slow_read_indexes_total", lambda: node.reader.linearizable.slow_total)
-
-
-def _bind_disk(metrics: Metrics, disk: DiskMetrics) -> None:
-    metrics.bind("etcd_disk_wal_fsync_duration_seconds", disk.fsync_seconds)
-    metrics.bind("etcd_disk_wal_write_duration_seconds", disk.write_seconds)
-    # A commit of LMDB only writes and syncs pages: it has changed them before.
-    metrics.bind("etcd_disk_backend_commit_duration_seconds", disk.commit_seconds)
-    metrics.bind("etcd_debugging_disk_backend_commit_write_duration_seconds", disk.commit_seconds)
-    for phase in ("rebalance", "spill"):
-        name = f"etcd_debugging_disk_backend_commit_{phase}_duration_seconds"
-        metrics.bind(name, lambda: _without_duration(disk.commit_seconds))
-    metrics.bind("etcd_debugging_snap_save_marshalling_duration_seconds", disk.snap_encode)
-    metrics.bind("etcd_debugging_snap_save_total_duration_seconds", disk.snap_save)
-    metrics.bind("etcd_snap_fsync_duration_seconds", disk.snap_fsync)
 
 
 def _without_duration(events: Histogram) -> Histogram:
@@ -260,12 +265,6 @@ def _without_duration(events: Histogram) -> Histogram:
     instant = Histogram(events.bounds)
     instant.observe_many(0.0, events.count)
     return instant
-
-
-def _bind_quota(metrics: Metrics, node: Node, quota_bytes: int) -> None:
-    metrics.bind("etcd_server_quota_backend_bytes", lambda: quota_bytes)
-    metrics.bind("kvorum_quota_alarm", lambda: int(node.alarms.is_raised(NOSPACE)))
-    metrics.bind("kvorum_quota_used_bytes", lambda: node.store.backend.quota_used_bytes)
 
 
 def _bind_background_jobs(metrics: Metrics, node: Node) -> None:
@@ -281,35 +280,13 @@ def _bind_background_jobs(metrics: Metrics, node: Node) -> None:
     metrics.bind("etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds", times.slice_ms)
     metrics.bind("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds", times.total_ms)
     metrics.bind("etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds", times.index_ms)
+    metrics.bind("etcd_disk_backend_defrag_duration_seconds", jobs.defragmenter.seconds)
+    metrics.bind("etcd_disk_defrag_inflight", lambda: int(jobs.defragmenter.is_running))
     metrics.bind("etcd_mvcc_hash_duration_seconds", jobs.hashes.backend_seconds)
     metrics.bind("etcd_mvcc_hash_rev_duration_seconds", jobs.hashes.revision_seconds)
     metrics.bind(
         "kvorum_history_revisions", lambda: node.store.revision - max(node.store.compact_revision, 1)
     )
-
-
-def _bind_durations(metrics: Metrics, node: Node) -> None:
-    metrics.bind("etcd_server_apply_duration_seconds", lambda: node.times.apply.durations.by_labels)
-    metrics.bind("etcd_server_range_duration_seconds", lambda: node.times.ranges.ranges.by_labels)
-    metrics.bind("etcd_server_request_duration_seconds", lambda: node.times.requests.by_labels)
-    metrics.bind("etcd_server_slow_apply_total", lambda: node.times.apply.slow_total)
-
-
-def _bind_clients(metrics: Metrics, observer: RpcCounters) -> None:
-    def requests() -> Mapping[Labels, MetricValue]:
-        counts = {}
-        for version, client in observer.clients.items():
-            counts[version, "unary"] = client.unary
-            counts[version, "stream"] = client.stream
-        return _with_labels({labels: count for labels, count in counts.items() if count})
-
-    metrics.bind("etcd_server_client_requests_total", requests)
-
-
-def _known_peers(node: Node) -> Mapping[Labels, MetricValue]:
-    local, cluster = hex_id(node.position.member_id), node.cluster
-    known = dict.fromkeys(cluster.removed, 0) | dict.fromkeys(cluster.members, 1)
-    return {(local, hex_id(member_id)): value for member_id, value in known.items()}
 
 
 def _bind_watches(metrics: Metrics, driver: Driver) -> None:
@@ -320,10 +297,7 @@ def _bind_watches(metrics: Metrics, driver: Driver) -> None:
     metrics.bind(f"{name}_seconds", times.total)
     metrics.bind(f"{name}_per_event_seconds", times.per_response)
     metrics.bind("etcd_debugging_server_watch_send_loop_control_stream_duration_seconds", times.control)
-    metrics.bind(
-        "etcd_debugging_server_watch_send_loop_progress_duration_seconds",
-        progress,
-    )
+    metrics.bind("etcd_debugging_server_watch_send_loop_progress_duration_seconds", progress)
     metrics.bind("etcd_debugging_mvcc_watch_stream_total", lambda: len(hub.streams))
     metrics.bind("etcd_debugging_mvcc_watcher_total", lambda: hub.watchers)
     metrics.bind("etcd_debugging_mvcc_slow_watcher_total", lambda: hub.slow_watchers)
@@ -350,11 +324,3 @@ def _bind_v2(metrics: Metrics, node: Node) -> None:
     metrics.bind("etcd_debugging_store_watch_requests_total", lambda: store.hub.requests_total)
     metrics.bind("etcd_debugging_store_watchers", lambda: store.hub.count)
     metrics.bind("etcd_debugging_store_writes_total", store.stats.writes)
-
-
-def _with_labels(counts: Mapping[Any, int]) -> Mapping[Labels, MetricValue]:
-    return {tuple(labels): count for labels, count in counts.items()}
-
-
-def _short(version: str | None) -> str:
-    return ".".join((version or "").split(".")[:2])

@@ -77,8 +77,8 @@ async def _resolved(url: Url, end: float, log: Logger) -> str:
     loop = asyncio.get_running_loop()
     while True:
         try:
-            found = await resolve(url)
-        except (OSError, UnicodeError, ValueError) as error:
+            host, port = (await host_names.addresses(url.host, int(url.port)))[0][4][:2]
+        except (OSError, ValueError) as error:
             log.warn(
                 "failed to resolve URL Host",
                 {"url": str(url), "host": url.address, "retry-interval": "1s"},
@@ -90,17 +90,9 @@ async def _resolved(url: Url, end: float, log: Logger) -> str:
                 ) from None
             await asyncio.sleep(RESOLVE_RETRY_SECONDS)
         else:
-            log.info(
-                "resolved URL Host", {"url": str(url), "host": url.address, "resolved-addr": found.address}
-            )
+            found = Url(url.scheme, join_host_port(host, port))
+            log.info("resolved URL Host", url=str(url), host=url.address, resolved_addr=found.address)
             return str(found)
-
-
-async def resolve(url: Url) -> Url:
-    """Return a URL with its host's address. Raises OSError or ValueError."""
-    found = await host_names.addresses(url.host, int(url.port))
-    host, port = found[0][4][:2]
-    return Url(url.scheme, join_host_port(host, port))
 
 
 def choose_local_address(config: Config, log: Logger) -> str:

@@ -27,6 +27,7 @@ from kvorum.config.settings import Config
 from kvorum.member.migrate.member_folders import MemberFolders
 from kvorum.member.start.catch_up_check import expect_members, is_joining
 from kvorum.member.start.directories import make_private, warn_if_on_nfs
+from kvorum.member.start.initial_cluster import initial_members
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import decode_conf_state
 from kvorum.raft.config import RaftConfig
@@ -43,7 +44,7 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.mvcc.sync_record import Sync, skip_sync, sync_data
 from kvorum.storage.snapshot import pending_install
 from kvorum.storage.snapshot.migration import migrate
-from kvorum.storage.snapshot.snap_file import SaveDurations, Snapshotter
+from kvorum.storage.snapshot.snap_file import Snapshotter
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import Disk, OsDisk
 from kvorum.storage.wal.entries import count_dropped
@@ -119,8 +120,6 @@ _MISFITS: Final = (
 class DiskMetrics:
     """Histograms of disk latency, for ``/metrics``."""
 
-    __slots__ = ("commit_seconds", "fsync_seconds", "snap_encode", "snap_fsync", "snap_save", "write_seconds")
-
     def __init__(self) -> None:
         self.commit_seconds: Final = histogram("etcd_disk_backend_commit_duration_seconds")
         self.fsync_seconds: Final = histogram("etcd_disk_wal_fsync_duration_seconds")
@@ -128,11 +127,6 @@ class DiskMetrics:
         self.snap_encode: Final = histogram("etcd_debugging_snap_save_marshalling_duration_seconds")
         self.snap_fsync: Final = histogram("etcd_snap_fsync_duration_seconds")
         self.snap_save: Final = histogram("etcd_debugging_snap_save_total_duration_seconds")
-
-    def observe_save(self, save: SaveDurations) -> None:
-        self.snap_encode.observe(save.marshalling_seconds)
-        self.snap_fsync.observe(save.fsync_seconds)
-        self.snap_save.observe(save.total_seconds)
 
 
 @final
@@ -174,10 +168,6 @@ class OpenedFiles:
             update_note(self.store.backend.path, end=end)
 
 
-def _unchanged(config: RaftConfig) -> RaftConfig:
-    return config
-
-
 @final
 @dataclass(frozen=True)
 class Machine:
@@ -189,7 +179,7 @@ class Machine:
     disk: Disk = field(default_factory=OsDisk)
     segment_bytes: int = WAL_SEGMENT_BYTES
     random: Callable[[int], int] = random.SystemRandom().randrange
-    limit_raft: Callable[[RaftConfig], RaftConfig] = _unchanged
+    limit_raft: Callable[[RaftConfig], RaftConfig] = lambda config: config
     """Returns the configuration with other limits for messages and windows."""
     sync_database: Sync = sync_data
     wall_clock: Callable[[], int] = time.time_ns
@@ -372,14 +362,7 @@ class Bootstrap:
         """Return the cluster's ID, this member, and all members, from the configuration."""
         config = self._config
         config.verify_bootstrap()
-        members = [
-            MemberInfo(
-                id=request_ids.member_id([str(url) for url in urls], config.initial_cluster_token),
-                peer_urls=tuple(sorted(str(url) for url in urls)),
-                name=name,
-            )
-            for name, urls in config.initial_members().items()
-        ]
+        members = initial_members(config.initial_members(), config.initial_cluster_token)
         members.sort(key=lambda member: member.id)  # every member's log begins with the same entries
         local = next(member for member in members if member.name == config.name)
         return config.founding_id or request_ids.cluster_id(member.id for member in members), local, members
@@ -433,7 +416,10 @@ class Bootstrap:
         snapshot, recovered = self._recover_log()
         try:
             metadata = self._parse_metadata(recovered)
-            self._finish_installation(snapshot)
+            # A crash after the log's marker was written may have prevented the installation of a database.
+            config, index = self._config, snapshot.metadata.index
+            if pending_install.finish_install(str(config.snap_path), str(config.database_path), index):
+                self._log.info("Recovering from snapshot backend", snapshot_index=index)
             store = self._open_store()
         except BaseException:
             recovered.wal.close()
@@ -494,13 +480,6 @@ class Bootstrap:
             self._log,
             force_new_cluster.skipping_entry(config, cluster.local_id, self._machine.wall_clock()),
         )
-
-    def _finish_installation(self, snapshot: Snapshot) -> None:
-        """Install a received database if a crash prevented that after the log's marker was written."""
-        config = self._config
-        index = snapshot.metadata.index
-        if pending_install.finish_install(str(config.snap_path), str(config.database_path), index):
-            self._log.info("Recovering from snapshot backend", snapshot_index=index)
 
     def _parse_metadata(self, recovered: Recovered) -> Metadata:
         try:

@@ -14,19 +14,19 @@ the first is damaged or missing.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
 from kvorum.base.presence import exists
 from kvorum.base.procedures import replace_member
-from kvorum.cluster.conf_changes import BadContextError, MemberInfo, decode_steps
+from kvorum.cluster.conf_changes import BadContextError, Change, MemberInfo, decode_steps
 from kvorum.cluster.membership import Cluster
 from kvorum.config.settings import Config
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.rawnode import RawNode
-from kvorum.raft.types import ENTRY_CONF_CHANGE
+from kvorum.raft.types import ENTRY_CONF_CHANGE, Entry
 from kvorum.storage import small_files
 from kvorum.storage.own_directory import is_replaced
 from kvorum.storage.wal.disk import OsDisk
@@ -54,6 +54,16 @@ def is_joining(config: Config) -> bool:
     return exists(_path(config))
 
 
+def changes_in(entries: Iterable[Entry]) -> list[Sequence[Change]]:
+    """Return the steps of each membership change that can be decoded."""
+    changes: list[Sequence[Change]] = []
+    for entry in entries:
+        if entry.type == ENTRY_CONF_CHANGE:
+            with suppress(CodecError, BadContextError):
+                changes.append(decode_steps(conf_change_of(entry)))
+    return changes
+
+
 @final
 class CatchUpCheck:
     """Compares the recorded members with the applied ones. Raises OSError if the file cannot be read."""
@@ -77,12 +87,7 @@ class CatchUpCheck:
         missing = self._missing()
         if not missing:
             return True
-        waiting = []
-        for entry in self._raft.unapplied_entries():
-            if entry.type == ENTRY_CONF_CHANGE:
-                with suppress(CodecError, BadContextError):
-                    waiting.append(decode_steps(conf_change_of(entry)))
-        return missing <= self._cluster.known_after(waiting)
+        return missing <= self._cluster.known_after(changes_in(self._raft.unapplied_entries()))
 
     def finish(self) -> None:
         """End the check. The member must have caught up with its cluster. Raises CatchUpCheckError."""

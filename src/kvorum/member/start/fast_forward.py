@@ -12,7 +12,7 @@ because members that start together would otherwise wait for each other's respon
 """
 
 from collections.abc import Callable
-from typing import Final, final
+from typing import Final
 
 from kvorum.config.settings import Config
 from kvorum.raft.rawnode import RawNode
@@ -30,53 +30,35 @@ _FOUNDING_TERM: Final = 1
 """The term of a new cluster before its first election. A member that joins later begins with 0."""
 
 
-@final
-class FastForward:
-    """Waits for connections to other members, then advances Raft's clock once."""
+def fast_forward(
+    driver: Driver, raft: RawNode, config: Config, log: Logger, *, active_peers: Callable[[], int]
+) -> None:
+    """Wait a while for connections to other members, then advance Raft's clock once."""
+    node, ticks = driver.node, config.election_ticks
+    if len(node.cluster.members) == 1:
+        return  # a single member already leads
+    if not config.initial_election_tick_advance:
+        log.info("skipping initial election tick advance", election_ticks=ticks)
+        return
+    log.info("starting initial election tick advance", election_ticks=ticks)
+    deadline = node.timers.time() + TICK_ADVANCE_WAIT_SECONDS
 
-    def __init__(
-        self, driver: Driver, raft: RawNode, config: Config, log: Logger, *, active_peers: Callable[[], int]
-    ) -> None:
-        self._driver: Final = driver
-        self._raft: Final = raft
-        self._node: Final = driver.node
-        self._config: Final = config
-        self._log: Final = log
-        self._active_peers: Final = active_peers
-        self._deadline = 0.0
-
-    def start(self) -> None:
-        """Check the connections repeatedly until there are some, or until the wait has ended."""
-        ticks = self._config.election_ticks
-        if len(self._node.cluster.members) == 1:
-            return  # a single member already leads
-        if not self._config.initial_election_tick_advance:
-            self._log.info("skipping initial election tick advance", {"election-ticks": ticks})
-            return
-        self._log.info("starting initial election tick advance", {"election-ticks": ticks})
-        self._deadline = self._node.timers.time() + TICK_ADVANCE_WAIT_SECONDS
-        self._check_connections()
-
-    def _check_connections(self) -> None:
-        config = self._config
-        active = self._active_peers()
-        if active <= 1 and self._node.timers.time() < self._deadline:
-            self._node.timers.call_later(
-                TICK_ADVANCE_POLL_SECONDS,
-                lambda: self._node.ready.run_or_stop_member(self._check_connections),
+    def check_connections() -> None:
+        active, members = active_peers(), node.cluster.members
+        if active <= 1 and node.timers.time() < deadline:
+            node.timers.call_later(
+                TICK_ADVANCE_POLL_SECONDS, lambda: node.ready.run_or_stop_member(check_connections)
             )
-        elif active > 1 and not self._node.position.leader:
-            ticks = config.election_ticks - _REMAINING_TICKS
-            self._log.info(
+        elif active > 1 and not node.position.leader:
+            log.info(
                 "initialized peer connections; fast-forwarding election ticks",
-                {
-                    "forward-ticks": ticks,
-                    "election-ticks": config.election_ticks,
-                    "active-remote-members": active,
-                },
+                forward_ticks=ticks - _REMAINING_TICKS,
+                election_ticks=ticks,
+                active_remote_members=active,
             )
-            self._driver.fast_forward(ticks)
-            raft, members = self._raft, self._node.cluster.members
+            driver.fast_forward(ticks - _REMAINING_TICKS)
             if raft.term == _FOUNDING_TERM and active >= len(members) // 2 and raft.id == min(members):
                 raft.campaign()
-                self._node.ready.schedule_round()
+                node.ready.schedule_round()
+
+    check_connections()

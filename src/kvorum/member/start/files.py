@@ -20,18 +20,18 @@ class MemberFiles:
         self._wal: Final = parts.wal
         self._snapshotter: Final = parts.snapshotter
         self._sink: Final = sink
-        self._observe_save: Final = parts.disk_metrics.observe_save
+        self._metrics: Final = parts.disk_metrics
 
     def save(self, snapshot: Snapshot) -> None:
-        """Write and sync a ``.snap`` file."""
-        self._observe_save(self._snapshotter.save(snapshot))
+        took = self._snapshotter.save(snapshot)
+        self._metrics.snap_encode.observe(took.marshalling_seconds)
+        self._metrics.snap_fsync.observe(took.fsync_seconds)
+        self._metrics.snap_save.observe(took.total_seconds)
 
     def release_to(self, index: int) -> None:
-        """Release the segments that a replay from ``index`` doesn't need."""
         self._wal.release_to(index)
 
     def install(self, index: int) -> LoadedState:
-        """Replace the database by the received one for the snapshot at ``index``."""
         return self._sink.install(index)
 
     def purge(self, newest: WalSnapshot) -> None:

@@ -5,8 +5,7 @@
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from typing import Final, final
+from typing import Final, NamedTuple
 
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo, read_response
@@ -27,9 +26,7 @@ class UndecidedError(Exception):
     """No member has told the cluster's version yet."""
 
 
-@final
-@dataclass(frozen=True)
-class RemoteCluster:
+class RemoteCluster(NamedTuple):
     """A cluster, as one of its members describes it."""
 
     id: int

@@ -5,7 +5,6 @@ no operator, so its member publishes its own new address, and reports the differ
 """
 
 import asyncio
-from collections.abc import Sequence
 from typing import Final, final
 
 from kvorum.base.procedures import choose_history
@@ -108,7 +107,9 @@ class ListedPeers:
         local = cluster.local
         if local is None or sorted(local.peer_urls) == self._own:
             return ""
-        differs = f"the cluster knows this member at {_shown(local.peer_urls)}, not at {_shown(self._own)}"
+        differs = (
+            f"the cluster knows this member at {','.join(local.peer_urls)}, not at {','.join(self._own)}"
+        )
         if cluster.others() and not self._listed:  # a port on loopback would cut it off from other machines
             return f"{differs}, and the member was started without peers"
         try:
@@ -169,12 +170,10 @@ class ListedPeers:
             stored = sorted(one.peer_urls)
             if (reason := silent.get(tuple(stored))) is not None:
                 listed = self._listed.get(one.name, stored)
-                moved = "" if listed == stored else f", and its new address {_shown(listed)} is not yet known"
+                moved = (
+                    "" if listed == stored else f", and its new address {','.join(listed)} is not yet known"
+                )
                 causes.append(
-                    f"{one.name or 'a member'} at {_shown(stored)} does not respond ({reason}){moved}"
+                    f"{one.name or 'a member'} at {','.join(stored)} does not respond ({reason}){moved}"
                 )
         return "; ".join(causes) or "all members respond, but they have not elected a leader"
-
-
-def _shown(urls: Sequence[str]) -> str:
-    return ",".join(urls)
