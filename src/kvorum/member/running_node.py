@@ -25,7 +25,7 @@ from kvorum.member.start.files import MemberFiles
 from kvorum.member.start.opening import Opening
 from kvorum.member.start.starting_member import StartingMember
 from kvorum.runtime.system.cpu_wait import waited_for_cpu
-from kvorum.server.checks.log_note import note_synced
+from kvorum.server.checks.log_note import LogNote, write_note
 from kvorum.server.clocks.revision_clock import RevisionClock
 from kvorum.server.integrity import Cause
 from kvorum.server.observe.slow_syncs import SlowSyncs
@@ -164,7 +164,7 @@ class RunningNode:
             self._noted = self.writer.synced
             if end := self.files.wal.end_at(*self._noted):
                 with suppress(OSError):  # the next commit reports a failing disk
-                    note_synced(backend.handle, end)
+                    write_note(backend.handle, LogNote(self.opening.bootstrap.place, end, is_final=False))
 
     async def _unless_failed(self, step: Callable[[], Awaitable[None]]) -> None:
         if not self._failed.done():

@@ -4,8 +4,9 @@ import urllib.request
 
 import pytest
 
-from kvorum.server.checks.log_note import read_note
+from kvorum.server.checks.log_note import LogNote, read_note, write_note
 from kvorum.storage import layout
+from kvorum.storage.wal.expected import LogEnd
 from tests.support import process
 from tests.support.client import Client
 from tests.support.waiting import wait_until
@@ -28,13 +29,25 @@ def test_a_lost_end_of_the_log_is_no_torn_write_although_the_database_lacks_it(s
     with Client(member.endpoint) as client:
         client.put(b"acknowledged", VALUE)
     database = str(layout.database_file(member.data_dir / "member/snap"))
-    wait_until(lambda: read_note(database).synced.offset > len(VALUE))
+    wait_until(lambda: read_note(database).least.offset > len(VALUE))
     member.kill()
     (segment,) = member.data_dir.glob("member/wal/*.wal")
     with segment.open("r+b") as file:
         file.seek(len(VALUE) // 2)
         file.write(bytes(2 * len(VALUE)))
     assert "that were synced are lost" in refusal(member)
+
+
+def test_a_new_end_from_an_earlier_release_replaces_that_of_a_running_member(tmp_path):
+    """Its repair writes a new log, and changes only the fields and the CRC that it knows."""
+    database, repaired = tmp_path / "db", tmp_path / "repaired"
+    with database.open("wb") as file:
+        write_note(file.fileno(), LogNote("wal", LogEnd(b"member", 3, 800), is_final=False))
+    assert (read_note(str(database)).least, read_note(str(database)).end) == ((b"member", 3, 800), LogEnd())
+    with repaired.open("wb") as file:
+        write_note(file.fileno(), LogNote("wal", LogEnd(b"member", 0, 64)))
+    repaired.write_bytes(repaired.read_bytes()[:-4] + database.read_bytes()[-4:])
+    assert read_note(str(repaired)) == LogNote("wal", LogEnd(b"member", 0, 64), is_final=True)
 
 
 def test_sizes_and_the_quota_count_writes_before_their_commit(start_member):

@@ -205,7 +205,7 @@ class Bootstrap:
         self._machine: Final = machine or Machine(disk=OsDisk(synced=not config.unsafe_no_fsync))
         self._snapshotter: Final = Snapshotter(str(config.snap_path), disk=self._machine.disk)
         self._disk_metrics: Final = DiskMetrics()
-        self._place = ""
+        self.place = ""
         self._note = LogNote()
 
     @property
@@ -232,15 +232,15 @@ class Bootstrap:
         try:
             make_private(str(config.snap_path), self._log, synced=synced)
             check_format(str(config.database_path))
-            self._place = place_of(config.wal_path, config.member_path)
+            self.place = place_of(config.wal_path, config.member_path)
             self._note = read_note(str(config.database_path))
             try:
                 parts = self._restart(lock) if self.has_data else self._start_new(lock, joined)
             except _MISFITS as error:
                 raise self._explain(error) from None
             except CorruptWalError as corrupt:
-                raise corrupt if self._note.place in ("", self._place) else self._explain(corrupt) from None
-            update_note(str(config.database_path), place=self._place)
+                raise corrupt if self._note.place in ("", self.place) else self._explain(corrupt) from None
+            update_note(str(config.database_path), place=self.place)
         except BaseException:
             lock.release()
             raise
@@ -250,7 +250,7 @@ class Bootstrap:
         """Call files that do not fit together damaged, unless ``--wal-dir`` may name the wrong log."""
         config, noted = self._config, self._note.place
         fault = f"{config.wal_path}: {misfit}" if isinstance(misfit, LogLostError) else without_remedy(misfit)
-        if noted == self._place or not (noted or (config.wal_dir and exists(config.database_path))):
+        if noted == self.place or not (noted or (config.wal_dir and exists(config.database_path))):
             return LostFilesError(fault)
         return BootstrapError(f"{fault}; {self._advice_on_wal_dir()}")
 
@@ -265,7 +265,7 @@ class Bootstrap:
         """Open a database with the member's settings, and load its index."""
         config = self._config
         if beside_loop:  # the file will replace the member's database
-            update_note(path, place=self._place)
+            update_note(path, place=self.place)
         return Store.open(
             path,
             clock=self._clock,
@@ -345,7 +345,7 @@ class Bootstrap:
                     " `kvorumutl snapshot restore --skip-hash-check`"
                 )
             missing = f"{config.database_path} exists but the log in {config.wal_path} is missing"
-            if self._note.place == self._place and not hint:
+            if self._note.place == self.place and not hint:
                 raise LostFilesError(missing)
             raise BootstrapError(f"{missing}: {self._advice_on_wal_dir()}{hint}")
         _, local, members = self._initial_members()

@@ -5,9 +5,12 @@ damaged last record from a torn write (``storage/wal/expected.py``). The end at 
 shows that the database was complete then. A running member notes its synced end on each tick, which costs
 far less than a commit that would give the same evidence.
 
-The note has two sectors in the unused rest of the first page, like the sync record. So it stays with the file
-that it describes, and no backup or snapshot contains it. It is never synced and may be missing, because it
-only adds evidence: an older note is true as well.
+The note has a sector of its own in the unused rest of the first page, like the sync record. So it stays with
+the file that it describes, and no backup or snapshot contains it. It is never synced and may be missing,
+because it only adds evidence: an older note is true as well.
+
+A running member repeats the note's CRC after it. Release 0.4.0 does not know that mark, but makes it invalid
+whenever it writes another end.
 """
 
 import os
@@ -24,8 +27,6 @@ _OFFSET: Final = 1024
 _MAGIC: Final = b"kvorumLN"
 _PLACE_BYTES: Final = 400
 _NOTE: Final = struct.Struct(f"<8sQQ64p{_PLACE_BYTES}s")
-_SYNCED_OFFSET: Final = 1536
-_SYNCED_MAGIC: Final = b"kvorumLS"
 _CRC_BYTES: Final = 4
 
 
@@ -33,14 +34,15 @@ class LogNote(NamedTuple):
     """The contents of a note. They are empty if the database has none."""
 
     place: str = ""
-    end: LogEnd = LogEnd()
-    """Where the log ended at the last orderly stop."""
-    synced: LogEnd = LogEnd()
-    """How far it has been synced since."""
+    least: LogEnd = LogEnd()
+    """A position up to which the log was durable."""
+    is_final: bool = True
+    """Whether the member has stopped there in order."""
 
     @property
-    def least(self) -> LogEnd:
-        return max(self.end, self.synced, key=lambda end: (end.sequence, end.offset))
+    def end(self) -> LogEnd:
+        """Where the log ended at an orderly stop, if the member has written nothing since."""
+        return self.least if self.is_final else LogEnd()
 
 
 def place_of(wal: Path, member: Path) -> str:
@@ -58,35 +60,29 @@ def read_note(database: str) -> LogNote:
     data = b""
     if os.path.isfile(database):
         with suppress(OSError), open(database, "rb", buffering=0) as file:
-            data = os.pread(file.fileno(), _SYNCED_OFFSET + _NOTE.size + _CRC_BYTES, 0)
-    place, end = _decode(data[_OFFSET:], _MAGIC)
-    return LogNote(place, end, _decode(data[_SYNCED_OFFSET:], _SYNCED_MAGIC)[1])
+            data = os.pread(file.fileno(), _NOTE.size + 2 * _CRC_BYTES, _OFFSET)
+    if not data.startswith(_MAGIC) or not data.startswith(sealed := _sealed(data[: _NOTE.size])):
+        return LogNote()
+    _, sequence, offset, metadata, place = _NOTE.unpack_from(data)
+    is_final = data != sealed + sealed[-_CRC_BYTES:]
+    return LogNote(place.rstrip(b"\0").decode(), LogEnd(metadata, sequence, offset), is_final)
 
 
 def update_note(database: str, *, place: str = "", end: LogEnd | None = None) -> None:
     """Change a part of the note. A failure is ignored: the database's own writes report a failing disk."""
     old = read_note(database)
-    new = LogNote(place or old.place, end or old.end, LogEnd() if end else old.synced)
+    new = LogNote(place or old.place, end or old.least, end is not None or old.is_final)
     if new != old and not is_replaced(database):
         with suppress(OSError), open(database, "r+b", buffering=0) as file:
-            os.pwrite(file.fileno(), _encode(_MAGIC, new.end, new.place), _OFFSET)
-            note_synced(file.fileno(), new.synced)
+            write_note(file.fileno(), new)
 
 
-def note_synced(database: int, end: LogEnd) -> None:
-    """Note in an open database how far its log is synced. Raises OSError."""
-    os.pwrite(database, _encode(_SYNCED_MAGIC, end, ""), _SYNCED_OFFSET)
-
-
-def _encode(magic: bytes, end: LogEnd, place: str) -> bytes:
-    return _sealed(_NOTE.pack(magic, end.sequence, end.offset, end.metadata, place.encode()))
-
-
-def _decode(data: bytes, magic: bytes) -> tuple[str, LogEnd]:
-    if not data.startswith(magic) or not data.startswith(_sealed(data[: _NOTE.size])):
-        return "", LogEnd()
-    _, sequence, offset, metadata, place = _NOTE.unpack_from(data)
-    return place.rstrip(b"\0").decode(), LogEnd(metadata, sequence, offset)
+def write_note(database: int, note: LogNote) -> None:
+    """Replace the note of an open database. Raises OSError."""
+    end = note.least
+    sealed = _sealed(_NOTE.pack(_MAGIC, end.sequence, end.offset, end.metadata, note.place.encode()))
+    crc = sealed[-_CRC_BYTES:]
+    os.pwrite(database, sealed + (bytes(byte ^ 0xFF for byte in crc) if note.is_final else crc), _OFFSET)
 
 
 def _sealed(fields: bytes) -> bytes:

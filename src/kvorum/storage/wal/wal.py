@@ -141,9 +141,9 @@ class Wal:
         self._crc = 0
         self._offset = 0
         self.written = 0
-        self.sequence = segments[-1].sequence if segments else 0
-        """The number of the last segment, of which ``written`` bytes are written."""
         """Where the data in the newest segment ends. ``_offset`` also counts the prepared batches."""
+        self.sequence = segments[-1].sequence if segments else 0
+        """The number of that segment."""
         self._last_index = start.index
         self._deferred: list[bytes] = []
         """Records that ``_crc`` already covers, so the next batch must begin with them."""
