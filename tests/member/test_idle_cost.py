@@ -101,15 +101,20 @@ def test_the_jobs_of_an_idle_member_do_little(tmp_path):
     assert calls.total() <= 250 * SECONDS, calls.most_common(20)
 
 
-async def count_lone_writes(folder, selector):
+async def start_three(folder):
     log, peers = Logger([], level=ERROR), [url() for _ in range(3)]
     cluster = "--initial-cluster=" + ",".join(f"m{n}={peer}" for n, peer in enumerate(peers))
     own = [[*flags(folder / str(n), peer), f"--name=m{n}", cluster] for n, peer in enumerate(peers)]
     configs = [load([one for one in given if not one.startswith(("--ar", "--au"))], {}, log) for given in own]
     members = [Member(config, log) for config in configs]
     await asyncio.gather(*(member.start() for member in members))
+    return members
+
+
+async def count_lone_writes(folder, selector):
+    members = await start_three(folder)
     try:
-        async with AsyncClient(str(configs[0].advertise_client_urls[0])) as client:
+        async with AsyncClient(str(members[0].config.advertise_client_urls[0])) as client:
             await client.put("key", "first")
             await asyncio.sleep(1)
             selector.in_threads.append(asyncio.Future())  # stops the clock
@@ -136,3 +141,26 @@ def test_a_lone_write_costs_three_members_little(tmp_path):
     assert calls["ReadyLoop._run_scheduled_round"] <= 4, "a lone message needs no further turn"
     assert calls["WalWriter.submit"] <= 3.2
     assert calls.total() <= 1800, calls.most_common(20)
+
+
+async def find_stalls(folder, selector):
+    members = await start_three(folder)
+    try:
+        async with AsyncClient(str(members[0].config.advertise_client_urls[0])) as client:
+            sys.setprofile(selector.profile)
+            for _ in range(5):
+                await client.put("key", "value")
+                selector.is_skipping = True
+                await asyncio.sleep(0.7)
+                selector.is_skipping = False
+        return [member.running.core.node.ready.timeline.stalls for member in members]
+    finally:
+        sys.setprofile(None)
+        await asyncio.gather(*(member.stop() for member in members))
+
+
+@pytest.mark.long
+@pytest.mark.interpreted
+def test_a_dropped_heartbeat_is_no_stall_of_the_followers_loop(tmp_path):
+    """That would start a fast timer for ten seconds. The loop is never late on this clock."""
+    assert not any(stalls.periods for stalls in counted(find_stalls, tmp_path))

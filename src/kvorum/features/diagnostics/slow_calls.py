@@ -125,6 +125,8 @@ class SlowCalls(Interceptor):
         if is_needed:
             seconds = period if _LEAST_PERIOD_SECONDS <= period < _TICK_SECONDS else _TICK_SECONDS
             self._timers.call_later(seconds, self._tick)
+        elif not self._position.is_leader:
+            seconds *= 2  # a follower's tick waits for a heartbeat, which may have been dropped
         self._due = now + seconds
         self._move(now)
 
