@@ -22,8 +22,11 @@ code = None
 def end_at_once() -> None:
     """Leave the memory to the kernel. Freeing each object would take a twentieth of a short command."""
     if code is not None:
-        sys.stdout.flush()
-        sys.stderr.flush()
+        try:
+            sys.stdout.flush()
+            sys.stderr.flush()
+        except OSError:  # Python's own exit tries again, and reports it
+            return
         os._exit(code)
 
 

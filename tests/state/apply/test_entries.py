@@ -9,7 +9,7 @@ from kvorum import errors
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission
 from kvorum.proto.raft_internal_pb2 import InternalAuthenticateRequest
-from kvorum.server.checks.replay import Replica
+from kvorum.server.checks.replay import Replica, digest
 from kvorum.state import request_numbers as numbers
 from kvorum.state.apply.decode import txn_of
 from kvorum.state.apply.older_members import for_lenient_members
@@ -111,7 +111,7 @@ def test_a_user_reads_only_its_own_record_and_roles(member):
 
 
 def test_refused_changes_of_users_change_nothing(member):
-    before = member.state.digest()
+    before = digest(member.state.store)
     assert member.auth("user add", name="ann") is errors.ERR_USER_ALREADY_EXIST
     assert member.auth("role grant permission", name="some") is errors.ERR_PERMISSION_NOT_GIVEN
     assert member.auth("user delete", name="root") is errors.ERR_INVALID_AUTH_MGMT
@@ -120,7 +120,7 @@ def test_refused_changes_of_users_change_nothing(member):
     for name in ("ann", "deleted"):
         login = InternalAuthenticateRequest(name=name, simple_token="letters")
         assert member.apply(login, numbers.AUTHENTICATE).error == errors.ERR_AUTH_FAILED()
-    assert member.state.digest() == before
+    assert digest(member.state.store) == before
 
 
 def test_the_log_names_each_changed_user_and_role(member):

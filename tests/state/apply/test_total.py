@@ -18,7 +18,7 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.wire import delimited, fields, varint
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
-from kvorum.server.checks.replay import Replica
+from kvorum.server.checks.replay import Replica, digest
 from kvorum.state import request_numbers
 from kvorum.state.apply.applier import ERR_NOT_APPLIED, Result
 from kvorum.state.apply.decode import decode_txn
@@ -42,12 +42,12 @@ def replica() -> Iterator[Replica]:
         there = Replica(store, silent_log())
         yield there
         there.check_invariants()
-        digest = there.digest()
+        before = digest(there.store)
         store.close()
         store = Store.open(str(Path(directory) / "db"), clock=lambda: 0.0)
         there = Replica(store, silent_log())
         there.check_invariants()
-        assert there.digest() == digest
+        assert digest(there.store) == before
         store.close()
 
 
@@ -71,7 +71,7 @@ def test_any_entries_have_the_same_results_and_keep_the_invariants(log: list[tup
             assert shown(second.apply([entry])) == shown(result)
             if result is not None and result.error is not None:
                 assert first.store.revision == before
-        assert first.digest() == second.digest()
+        assert digest(first.store) == digest(second.store)
 
 
 @pytest.mark.long
@@ -82,11 +82,11 @@ def test_a_request_that_can_be_decoded_is_executed_or_changes_nothing(log: list[
     present = [(request_numbers.PUT, pb.PutRequest(key=key).SerializeToString()) for key in PRESENT_KEYS]
     with replica() as there:
         for index, (number, body) in enumerate(present + log, 1):
-            before = there.digest()
+            before = digest(there.store)
             result = there.apply([Entry(1, index, ENTRY_NORMAL, data_of(number, body))])
             assert result is not None
             if result.error is not None:
-                assert there.digest() == before
+                assert digest(there.store) == before
             assert result.error != ERR_NOT_APPLIED() or may_be_made_up(number, body)
 
 
@@ -141,13 +141,13 @@ def test_a_put_that_keeps_a_part_of_a_deleted_key_undoes_the_transaction(kept: s
     txn = pb.TxnRequest(success=[put(b"b", value=b"2"), delete, put(b"a", **{kept: True})])
     with replica() as there:
         there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(request_numbers.PUT, b"\x0a\x01a\x12\x011"))])
-        before = there.digest()
+        before = digest(there.store)
         result = there.apply(
             [Entry(1, 2, ENTRY_NORMAL, data_of(request_numbers.TXN, txn.SerializeToString()))]
         )
         assert result is not None
         assert result.error == errors.ERR_KEY_NOT_FOUND()
-        assert there.digest() == before
+        assert digest(there.store) == before
 
 
 @pytest.mark.parametrize("compacted", [None, 0, 1])
@@ -222,11 +222,11 @@ def test_names_that_are_not_utf_8_are_stored_unchanged() -> None:
 )
 def test_malformed_entries_change_nothing(data: bytes) -> None:
     with replica() as there:
-        before = there.digest()
+        before = digest(there.store)
         result = there.apply([Entry(1, 1, ENTRY_NORMAL, data)])
         assert result is not None
         assert result.error == ERR_NOT_APPLIED()
-        assert there.digest() == before
+        assert digest(there.store) == before
 
 
 @pytest.mark.parametrize("in_txn", [False, True])
@@ -262,12 +262,12 @@ def test_a_transaction_cannot_copy_a_value_again_and_again() -> None:
     txn = pb.TxnRequest(success=[put(b"a", ignore_value=True)] * 2)
     with replica() as there:
         there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(request_numbers.PUT, b"\x0a\x01a\x12\x011"))])
-        before = there.digest()
+        before = digest(there.store)
         result = there.apply(
             [Entry(1, 2, ENTRY_NORMAL, data_of(request_numbers.TXN, txn.SerializeToString()))]
         )
         assert result is not None
-        assert (result.error, there.digest()) == (errors.ERR_DUPLICATE_KEY(), before)
+        assert (result.error, digest(there.store)) == (errors.ERR_DUPLICATE_KEY(), before)
 
 
 def test_a_logged_range_reads_no_keys() -> None:

@@ -115,9 +115,10 @@ class Replica:
         )
         self.lessor.reattach(*store.take_leases())
         self.users: Final = AuthStore(store, lambda: self.cluster.version)
+        inert = _InertHost(store)
         auth = AuthApplier(
             self.users,
-            SimpleTokens(float, 1.0),
+            SimpleTokens(inert.time, 1.0),
             self.lessor,
             revision=lambda: store.revision,
             index=lambda: store.applied.index,
@@ -131,12 +132,11 @@ class Replica:
             auth=auth,
             notify=lambda _revision, _changes: None,
             observers=KeyObservers(log),
-            clock=float,
+            clock=inert.time,
             log=log,
             v2=V2Applier(self.v2, self.cluster),
             is_awaited=lambda: with_responses,
         )
-        inert = _InertHost(store)
         self._reconfigure: Final = Reconfigure(
             _Configuration(decode_conf_state(store.applied.conf_state)),
             self.cluster,
@@ -145,7 +145,7 @@ class Replica:
             inert,
             log,
             next_id=lambda: 0,
-            unix_time=float,
+            unix_time=inert.time,
             timeout_seconds=0.0,
             strict=False,
         )
