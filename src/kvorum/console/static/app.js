@@ -1,9 +1,10 @@
 // The frame of the console. It shows the page of the route, or asks for what the calls need first.
 
 import { call, failure, logIn, refusals, takeAccessKey } from "./lib/api.js";
-import { certificateAdvice, setProgram } from "./lib/command.js";
+import { certificateAdvice } from "./lib/command.js";
 import { button, emptyState, errorBox, field, fill, h } from "./lib/dom.js";
 import { discardDrafts, mayDiscard } from "./lib/drafts.js";
+import { about, setAbout } from "./lib/permissions.js";
 import { currentRoute } from "./lib/router.js";
 import { followQuorum } from "./quorum.js";
 import { drawSidebar, pageOf } from "./sidebar.js";
@@ -11,13 +12,11 @@ import { texts } from "./texts/common.js";
 import "./values/value-input.js"; // it guards the fields of one line on all pages
 
 const main = document.querySelector("main");
-/** The classes of the pages that are loaded, by name. */
-const pages = new Map();
 let clusters = [];
 /** The endpoint for `kvorum console`, if the member of this console requires client certificates. */
 let certificateEndpoint;
-/** The answer to the call `about`, or null while the pages cannot be shown. */
-let about = null;
+/** False while the frame shows something else, such as the form for a login. */
+let showsPages = false;
 /** The user of the open edits. They stay if that user logs in again, or if they needed no login. */
 let lastUser = "";
 /** How far the user has scrolled at each route, as JSON. */
@@ -32,8 +31,8 @@ async function start() {
     following.abort();
     following = new AbortController();
     followQuorum(document.querySelector("#quorum"), following.signal);
-    about = await call("about");
-    setProgram(about.kvorumctl);
+    setAbout(await call("about"));
+    showsPages = true;
     if (lastUser && about.user !== lastUser) discardDrafts();
     lastUser = about.user;
     fill(main);
@@ -53,21 +52,23 @@ async function showRoute(isReturn = false) {
   const route = (shownRoute = JSON.stringify(currentRoute()));
   const name = pageOf(currentRoute());
   document.title = texts.title(texts.pages[name], about.cluster);
-  drawSidebar(clusters, about);
-  if (!pages.has(name)) {
+  drawSidebar(clusters, true);
+  if (!customElements.get(`${name}-page`)) {
     fill(main);
-    if (!(await load(name)) || !about || name !== pageOf(currentRoute())) return;
+    if (!(await load(name)) || !showsPages || name !== pageOf(currentRoute())) return;
   }
-  const Page = pages.get(name);
-  if (!(main.firstChild instanceof Page)) fill(main, new Page(about));
+  if (main.firstChild?.localName !== `${name}-page`)
+    fill(main, h(`${name}-page`, { class: name !== "keys" && "page" }));
   main.firstChild.show?.(currentRoute());
   if (isReturn) main.scrollTop = places.get(route) ?? 0;
 }
 
-/** Load the class of a page. Returns whether that has worked. */
+/** Load the class of a page, and define its element. Returns whether that has worked. */
 async function load(name) {
   try {
-    pages.set(name, (await import(`./${name}/page.js`)).default);
+    const { default: Page } = await import(`./${name}/page.js`);
+    if (!customElements.getName(Page)) customElements.define(`${name}-page`, Page);
+    return true;
   } catch (error) {
     if (!(error instanceof TypeError)) throw error;
     // A browser does not repeat a failed import.
@@ -77,14 +78,14 @@ async function load(name) {
         button(texts.retry, () => location.reload()),
       ),
     );
+    return false;
   }
-  return pages.has(name);
 }
 
 function showInstead(content) {
-  about = null;
+  showsPages = false;
   document.querySelector("dialog:not(.uncertain)")?.close();
-  drawSidebar(clusters, null);
+  drawSidebar(clusters, false);
   fill(main, h("div", { class: "alone" }, content));
 }
 
@@ -132,6 +133,6 @@ refusals.addEventListener("access", () =>
 );
 addEventListener("submit", (event) => event.preventDefault()); // no form loads another page
 addEventListener("popstate", ({ isTrusted }) =>
-  about && !location.hash.startsWith("#access=") ? showRoute(isTrusted) : start(),
+  showsPages && !location.hash.startsWith("#access=") ? showRoute(isTrusted) : start(),
 );
 start();

@@ -3,7 +3,7 @@
 import { CLUSTER, failure, logOut } from "./lib/api.js";
 import { button, h, redraw, select } from "./lib/dom.js";
 import { discardDrafts, mayDiscard } from "./lib/drafts.js";
-import { isRoot } from "./lib/permissions.js";
+import { about, isRoot } from "./lib/permissions.js";
 import { currentRoute, link } from "./lib/router.js";
 import { texts } from "./texts/common.js";
 
@@ -23,8 +23,8 @@ export function pageOf(route) {
   return Object.values(GROUPS).flat().includes(route.page) ? route.page : "keys";
 }
 
-/** Draw the sidebar for the names of the clusters. Without the answer to the call `about`, it has no links. */
-export function drawSidebar(clusters, about) {
+/** Draw the sidebar for the names of the clusters. Without `showsPages`, it has no links and no user. */
+export function drawSidebar(clusters, showsPages) {
   const leave = async () => {
     if (!(await mayDiscard())) return;
     await logOut().catch(failure);
@@ -35,12 +35,14 @@ export function drawSidebar(clusters, about) {
     header,
     h("h1", {}, h("img", { src: "icon.svg", alt: "" }), texts.product),
     clusters.length > 1 ? clusterChoice(clusters) : h("span", { class: "cluster" }, clusters),
-    about && h("nav", {}, Object.keys(GROUPS).flatMap((name) => group(name, about))),
+    showsPages && h("nav", {}, Object.keys(GROUPS).flatMap(group)),
     h(
       "div",
       { class: "settings" },
-      about?.read_only && h("span", { class: "badge" }, texts.readOnly),
-      Boolean(about?.user) && button(texts.logOut(about.user), leave, { class: "quiet", name: "logout" }),
+      showsPages && about.read_only && h("span", { class: "badge" }, texts.readOnly),
+      showsPages &&
+        Boolean(about.user) &&
+        button(texts.logOut(about.user), leave, { class: "quiet", name: "logout" }),
       themeChoice(),
     ),
   );
@@ -52,8 +54,8 @@ function revealCurrent() {
   header.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
 }
 
-function group(name, about) {
-  const pages = GROUPS[name].filter((page) => isRoot(about) || !ONLY_FOR_ROOT.includes(page));
+function group(name) {
+  const pages = GROUPS[name].filter((page) => isRoot() || !ONLY_FOR_ROOT.includes(page));
   const current = pageOf(currentRoute());
   const tab = (page) =>
     link({ page }, { name: page, "aria-current": page === current && "page" }, texts.pages[page]);

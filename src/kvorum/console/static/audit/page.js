@@ -39,7 +39,6 @@ export default class AuditPage extends Component {
       only: this.#deletions.checked ? "deletions" : "",
     });
     const controls = [field(texts.prefix, this.#prefix), checkbox(texts.onlyDeletions, this.#deletions)];
-    this.className = "page";
     fill(
       this,
       pageHeading(texts.pages.audit, texts.aboutAudit, this.#age),
@@ -73,8 +72,6 @@ export default class AuditPage extends Component {
     }
   }
 }
-
-customElements.define("audit-page", AuditPage);
 
 function listOf(lines, members) {
   const isOn = members.some((member) => member.is_searched);

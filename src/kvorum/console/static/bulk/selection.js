@@ -1,6 +1,7 @@
 // The selected keys and branches of a tree, and the bar with their actions.
 
 import { button, checkbox, fill, h } from "../lib/dom.js";
+import { mayWriteSome } from "../lib/permissions.js";
 import { texts } from "../texts/bulk.js";
 import { copyKeys, deleteKeys, exportKeys, revertKeys } from "./actions.js";
 
@@ -21,7 +22,7 @@ export class Selection {
   });
   bar = h("div", { class: "selection" });
 
-  constructor({ prefix, separator, revision }, canWrite, onchange) {
+  constructor({ prefix, separator, revision }, onchange) {
     [this.#prefix, this.#onchange] = [prefix, onchange];
     const clear = () => this.selectAll(false);
     const copy = (kind) =>
@@ -32,7 +33,7 @@ export class Selection {
     const revert = button(texts.changes.restore.opens, () => revertKeys(this.#list(), Number(revision)));
     this.#actions = [
       button(texts.export, () => exportKeys(this.#list(), Number(revision))),
-      ...(!canWrite ? [] : revision ? [revert] : [copy("copy"), copy("rename"), remove]),
+      ...(!mayWriteSome() ? [] : revision ? [revert] : [copy("copy"), copy("rename"), remove]),
     ];
   }
 

@@ -38,7 +38,6 @@ export default class ChartsPage extends Component {
     const onpoint = (time) => this.#charts.forEach((chart) => chart.pointAt(time));
     for (const [name, unit] of Object.entries(UNITS))
       this.#charts.set(name, new TimeChart(texts.charts[name], unit, onpoint));
-    this.className = "page";
     fill(this, pageHeading(texts.pages.charts, texts.about, status), this.#controls, this.#notes, this.#grid);
     const onerror = (error) => {
       fill(this.#notes, errorBox(error));
@@ -121,8 +120,6 @@ export default class ChartsPage extends Component {
     return checkbox(legend(member), h("input", { type: "checkbox", name: member.id, checked, onchange }));
   }
 }
-
-customElements.define("charts-page", ChartsPage);
 
 function beginning(span, now) {
   return now - Number(span) * 60_000;

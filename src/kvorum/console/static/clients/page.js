@@ -8,7 +8,6 @@ import { texts } from "../texts/diagnosis.js";
 export default class ClientsPage extends Component {
   start() {
     const [status, content] = [new LiveStatus(), h("div", { class: "stack" }, hint(texts.loading))];
-    this.className = "page";
     fill(this, pageHeading(texts.pages.clients, texts.aboutClients, status), content);
     const draw = ({ rows, row_count: count, console_requests: own, problems }) =>
       fill(
@@ -21,5 +20,3 @@ export default class ClientsPage extends Component {
     repeat("top", {}, REFRESH_MS, draw, status, this.signal, (error) => fill(content, refusal(error)));
   }
 }
-
-customElements.define("clients-page", ClientsPage);

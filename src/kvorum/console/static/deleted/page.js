@@ -32,15 +32,9 @@ import { previewOf } from "../values/preview.js";
 let interruptedUndo = "";
 
 export default class DeletedPage extends Component {
-  #about;
   #prefix = codeInput({ placeholder: texts.allKeys });
   #until = revisionInput(texts.now);
   #results = h("div");
-
-  constructor(about) {
-    super();
-    this.#about = about;
-  }
 
   start() {
     const changes = () => ({ prefix: parseKey(this.#prefix.value), until: this.#until.value });
@@ -50,7 +44,6 @@ export default class DeletedPage extends Component {
       field(texts.prefix, this.#prefix),
       field(texts.until, this.#until),
     );
-    this.className = "page";
     fill(this, pageHeading(texts.pages.deleted, texts.about), form, this.#results);
   }
 
@@ -66,13 +59,12 @@ export default class DeletedPage extends Component {
     }
     this.#prefix.value = showKey(prefix);
     this.#until.value = revisionIn(until) || "";
-    fill(this.#results, new DeletedKeys(prefix, revisionIn(until), this.#about));
+    fill(this.#results, new DeletedKeys(prefix, revisionIn(until)));
   }
 }
 
 class DeletedKeys extends Results {
   #prefix;
-  #about;
   /** The revisions at which the list begins and continues, and the oldest one of the history. */
   #until = null;
   #next;
@@ -88,15 +80,14 @@ class DeletedKeys extends Results {
     this.#rows,
   );
 
-  constructor(prefix, until, about) {
+  constructor(prefix, until) {
     super();
-    [this.#prefix, this.#next, this.#about] = [prefix, until, about];
+    [this.#prefix, this.#next] = [prefix, until];
   }
 
   start() {
     super.start();
-    const listAgain = () =>
-      this.replaceWith(new DeletedKeys(this.#prefix, this.#until ?? this.#next, this.#about));
+    const listAgain = () => this.replaceWith(new DeletedKeys(this.#prefix, this.#until ?? this.#next));
     bulkWrites.addEventListener("end", listAgain, { signal: this.signal });
   }
 
@@ -119,7 +110,7 @@ class DeletedKeys extends Results {
         "td",
         { colspan: 3 },
         texts.manyKeys(rows.length, count),
-        rows.every(({ key }) => mayWrite(this.#about, key)) && button(label, restore),
+        rows.every(({ key }) => mayWrite(key)) && button(label, restore),
       );
       this.#rows.append(
         h("tr", { class: "note" }, h("td", { "data-label": texts.revision }, revision), note),
@@ -148,9 +139,7 @@ class DeletedKeys extends Results {
       hasValue ? previewOf(preview, size) : h("em", {}, texts.neverStored),
     );
     const restore =
-      hasValue &&
-      mayWrite(this.#about, key) &&
-      button(texts.restore, () => this.#restore(key, revision - 1, value, cell));
+      hasValue && mayWrite(key) && button(texts.restore, () => this.#restore(key, revision - 1, value, cell));
     const cell = h("td", { class: "number" }, exists ? existsAgain(key) : restore);
     const name = link({ page: "keys", key, revision: String(revision - 1) }, {}, showShortKey(key));
     this.#actions.push({ key, cell });
@@ -180,7 +169,6 @@ class DeletedKeys extends Results {
   }
 }
 
-customElements.define("deleted-page", DeletedPage);
 customElements.define("deleted-keys", DeletedKeys);
 
 function existsAgain(key) {

@@ -9,7 +9,7 @@ import { command } from "../lib/command.js";
 import { button, Component, emptyState, errorBox, fill, h } from "../lib/dom.js";
 import { link } from "../lib/router.js";
 import { throttled } from "../lib/schedule.js";
-import { mayWriteSome } from "../lib/permissions.js";
+import { about } from "../lib/permissions.js";
 import { texts } from "../texts/keys.js";
 import { Branch } from "./branch.js";
 import { isCrowded, Measurement, showSize, surveyCrowded } from "./sizes.js";
@@ -23,7 +23,6 @@ const BEHIND_MS = 5000;
 
 export class KeyTree extends Component {
   #root;
-  #about;
   #problem = h("div");
   #hasWatched = false;
   /** Presses the buttons at the ends of wide branches when they come near. */
@@ -48,14 +47,13 @@ export class KeyTree extends Component {
   /** The prefixes of branches that open when they first appear. */
   reopens = new Set();
 
-  constructor({ prefix, separator, revision }, about) {
+  constructor({ prefix, separator, revision }) {
     super();
     /** The revision that the tree shows, or 0 for now. */
     this.revision = Number(revision);
     this.separator = separator;
-    this.#about = about;
     this.#root = new Branch(this, prefix, 0);
-    this.selection = new Selection({ prefix, separator, revision }, mayWriteSome(about), () => {
+    this.selection = new Selection({ prefix, separator, revision }, () => {
       this.classList.toggle("selects", this.selection.isActive);
       for (const row of this.#root.rows()) this.drawBox(row);
     });
@@ -294,7 +292,7 @@ export class KeyTree extends Component {
     return h(
       "div",
       {},
-      items.length > 0 && [h("p", {}, texts.mayRead(this.#about.user)), h("ul", {}, items)],
+      items.length > 0 && [h("p", {}, texts.mayRead(about.user)), h("ul", {}, items)],
       logIn,
     );
   }

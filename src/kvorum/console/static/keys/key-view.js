@@ -16,7 +16,6 @@ import { ValueView } from "../values/value-view.js";
 
 export class KeyView extends Component {
   #key;
-  #isReadOnly;
   /** The key-value, null if the key does not exist, or undefined before the first answer. */
   #kv = undefined;
   /** The last key-value that existed. A deleted key can be restored from it. */
@@ -33,12 +32,11 @@ export class KeyView extends Component {
   #value;
   #history;
 
-  constructor(key, about) {
+  constructor(key) {
     super();
     this.#key = key;
-    this.#isReadOnly = !mayWrite(about, key);
     this.#value = valueViewOf(key);
-    this.#history = new KeyHistory(key, this.#isReadOnly ? null : (version) => this.#restore(version));
+    this.#history = new KeyHistory(key, mayWrite(key) ? (version) => this.#restore(version) : null);
     this.addEventListener("editorchange", () => (editorOf(key) ? this.#draw() : this.#load()));
     this.addEventListener("newerversion", () => this.refresh());
   }
@@ -79,7 +77,7 @@ export class KeyView extends Component {
     const kv = this.#kv;
     const editor = editorOf(this.#key);
     if (!editor && this.querySelector("key-editor:focus-within")) this.focus();
-    const hasActions = Boolean(kv) && !editor && !this.#isReadOnly;
+    const hasActions = Boolean(kv) && !editor && mayWrite(this.#key);
     fill(
       this.#heading,
       h("h2", { class: "code" }, showShortKey(this.#key, 1000)),
@@ -108,7 +106,7 @@ export class KeyView extends Component {
 
   #missing() {
     if (!this.#lastSeen) return emptyState(texts.noSuchKey, h("p", {}, texts.whyNoSuchKey));
-    const restore = !this.#isReadOnly && button(texts.restoreLast, () => this.#restore(this.#lastSeen));
+    const restore = mayWrite(this.#key) && button(texts.restoreLast, () => this.#restore(this.#lastSeen));
     return (this.#deletion ??= emptyState(texts.wasDeleted, restore));
   }
 

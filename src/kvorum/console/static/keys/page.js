@@ -16,7 +16,6 @@ import { texts } from "../texts/keys.js";
 const TYPING_MS = 250;
 
 export default class KeysPage extends Component {
-  #about;
   #route = {};
   #tree = null;
   #treePane = h("div", { class: "scrolls" });
@@ -29,11 +28,6 @@ export default class KeysPage extends Component {
   #status = new LiveStatus();
   #prefix = this.#routeInput("prefix", { type: "search", placeholder: texts.allKeys });
   #separator = this.#routeInput("separator", { size: 2 });
-
-  constructor(about) {
-    super();
-    this.#about = about;
-  }
 
   start() {
     for (const name of ["draftchange", "editorchange", "change"])
@@ -85,9 +79,9 @@ export default class KeysPage extends Component {
   }
 
   #detailOf({ page, key, prefix, revision }) {
-    if (key && revision) return new PastKey(key, Number(revision), this.#about);
-    if (page === "new" && !revision && mayWriteSome(this.#about, prefix)) return newKeyEditor(prefix);
-    if (key) return new KeyView(key, this.#about);
+    if (key && revision) return new PastKey(key, Number(revision));
+    if (page === "new" && !revision && mayWriteSome(prefix)) return newKeyEditor(prefix);
+    if (key) return new KeyView(key);
     return emptyState(texts.noKeyChosen, h("p", {}, texts.chooseKey));
   }
 
@@ -108,11 +102,11 @@ export default class KeysPage extends Component {
 
   #showTree(route, openPrefixes) {
     const { prefix, separator, revision } = route;
-    const canWrite = mayWriteSome(this.#about, prefix) && !revision;
+    const canWrite = mayWriteSome(prefix) && !revision;
     if (parseKey(this.#prefix.value) !== prefix) this.#prefix.value = showKey(prefix);
     if (parseKey(this.#separator.value) !== separator) this.#separator.value = showKey(separator);
     fill(this.#newKey, canWrite && link({ page: "new", key: "" }, { class: "button" }, texts.newKey));
-    this.#tree = new KeyTree(route, this.#about);
+    this.#tree = new KeyTree(route);
     this.#tree.reopens = openPrefixes;
     fill(this.#treePane, this.#tree);
     fill(this.#selection, this.#tree.selection.bar);
@@ -146,5 +140,3 @@ export default class KeysPage extends Component {
     else if (changes.some(({ key }) => key === this.#route.key)) view?.showChange();
   }
 }
-
-customElements.define("keys-page", KeysPage);

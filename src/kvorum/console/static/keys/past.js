@@ -71,8 +71,6 @@ function form(input, action, onsubmit) {
 export class PastBanner extends Component {
   #route = {};
 
-  start() {}
-
   async show(route) {
     const former = this.#route;
     this.#route = route;
@@ -118,11 +116,10 @@ customElements.define("past-banner", PastBanner);
 export class PastKey extends Component {
   #key;
   #revision;
-  #isReadOnly;
 
-  constructor(key, revision, about) {
+  constructor(key, revision) {
     super();
-    [this.#key, this.#revision, this.#isReadOnly] = [key, revision, !mayWrite(about, key)];
+    [this.#key, this.#revision] = [key, revision];
   }
 
   async start() {
@@ -163,7 +160,7 @@ export class PastKey extends Component {
     age.show();
     fill(
       this,
-      this.#heading(differs && !this.#isReadOnly && button(texts.restore, () => this.#restore(past, now))),
+      this.#heading(differs && mayWrite(this.#key) && button(texts.restore, () => this.#restore(past, now))),
       facts(past),
       value,
       h("div", { class: "bar" }, h("h3", {}, texts.sinceThen), age),

@@ -26,8 +26,7 @@ import { texts } from "../texts/leases.js";
 import { countdown, leaseLink, routeToKey, showHead, TimedView } from "./parts.js";
 
 export default class LeasesPage extends Component {
-  #about;
-  #mayWrite;
+  #mayWrite = mayWriteSome();
   #isRevoking = false;
   #status = new LiveStatus();
   #input = codeInput({ pattern: " *-?[0-9a-fA-F]{1,16} *", placeholder: texts.idForm, title: texts.idForm });
@@ -35,13 +34,6 @@ export default class LeasesPage extends Component {
   #problem = h("div");
   #content = h("div");
   #pager = h("div");
-
-  constructor(about) {
-    super();
-    this.#about = about;
-    this.#mayWrite = mayWriteSome(about);
-    this.className = "page";
-  }
 
   start() {
     const changes = () => ({ lease: this.#input.value.trim() });
@@ -134,8 +126,8 @@ export default class LeasesPage extends Component {
 
   /** The user must be able to write all keys of a lease. A row has only the first, so it may leave that open. */
   #mayRevoke({ keys, count, hidden }, isRow = false) {
-    if (hidden === "denied" || (isRow && count > keys.length && !isRoot(this.#about))) return false;
-    const may = ({ head, size }) => (head.length < size ? mayWriteSome : mayWrite)(this.#about, head);
+    if (hidden === "denied" || (isRow && count > keys.length && !isRoot())) return false;
+    const may = ({ head, size }) => (head.length < size ? mayWriteSome : mayWrite)(head);
     return this.#mayWrite && keys.every(may);
   }
 
@@ -163,8 +155,6 @@ export default class LeasesPage extends Component {
     if (outcome === "written") fill(this.#problem, h("p", { class: "hint" }, texts.revoked(id)));
   }
 }
-
-customElements.define("leases-page", LeasesPage);
 
 function keyLink(key) {
   return link(routeToKey(key), { class: "code" }, showHead(key));

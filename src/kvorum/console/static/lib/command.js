@@ -2,17 +2,11 @@
 
 import { texts } from "../texts/common.js";
 import { copyButton, h } from "./dom.js";
+import { about } from "./permissions.js";
 
-let program = "kvorumctl";
-
-/** Set the program with the endpoints, TLS flags and user, from the call `about`. */
-export function setProgram(withFlags) {
-  program = withFlags;
-}
-
-/** Return an element with a command of kvorumctl. */
+/** Return an element with a command of kvorumctl, which has the endpoints, TLS flags and user. */
 export function command(words) {
-  return h("code", { class: "code" }, `${program} ${words}`);
+  return h("code", { class: "code" }, `${about.kvorumctl} ${words}`);
 }
 
 /** Return a box with the command for a console that has the user's client certificate.

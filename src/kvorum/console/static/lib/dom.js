@@ -196,7 +196,7 @@ export class Component extends HTMLElement {
 
   connectedCallback() {
     this.#controller = new AbortController();
-    this.start();
+    this.start?.();
   }
 
   disconnectedCallback() {

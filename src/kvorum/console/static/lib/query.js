@@ -5,6 +5,7 @@ import { DataAge } from "./age.js";
 import { call, failure, stream } from "./api.js";
 import { showShortKey } from "./bytes.js";
 import { button, codeInput, Component, errorBox, fill, h } from "./dom.js";
+import { about } from "./permissions.js";
 import { currentRoute, link, navigate } from "./router.js";
 
 /** Questions of one page that keep their results. A watch may have 32 MiB of keys. */
@@ -30,9 +31,9 @@ export class KeptResults {
     page.addEventListener("submit", () => (this.#isSubmitted = true), { capture: true });
   }
 
-  /** Return the kept results of a user's question, or else those of `create()`. */
-  of(user, question, create) {
-    const name = JSON.stringify([user, question]);
+  /** Return the kept results of the user's question, or else those of `create()`. */
+  of(question, create) {
+    const name = JSON.stringify([about.user, question]);
     const results = (!this.#isSubmitted && this.#results.get(name)) || create();
     this.#isSubmitted = false;
     this.#results.delete(name);

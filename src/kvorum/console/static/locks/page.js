@@ -21,7 +21,6 @@ export default class LocksPage extends Component {
   #holder;
 
   start() {
-    this.className = "page";
     this.#holder = holderNames(this.signal);
     const changes = () => ({ name: parseKey(this.#input.value) });
     const form = queryForm(texts.find, changes, field(texts.name, this.#input));
@@ -50,8 +49,6 @@ export default class LocksPage extends Component {
     fill(this.#content, new TimedView(source));
   }
 }
-
-customElements.define("locks-page", LocksPage);
 
 function nameLink(name) {
   return link({ name }, { class: "code", name: `queue ${name}` }, showShortKey(name) || '""');

@@ -11,8 +11,6 @@ import { nameOf, showText, votesOf } from "./cluster.js";
 import { downloadSnapshot } from "./snapshot.js";
 
 export default class MembersPage extends Component {
-  #isRoot;
-  #mayWrite;
   /** The newest value of each field of the stream. */
   #cluster = {};
   #status = new LiveStatus();
@@ -23,25 +21,19 @@ export default class MembersPage extends Component {
   #sentence = new Text();
   #heading = pageHeading(this.#title, this.#sentence, this.#status, this.#buttons);
   #alarms = keptElements((alarm) => this.#alarm(alarm));
-  #cards = keptElements(() => new MemberCard(this.#mayWrite ? this.#run : null));
+  #cards = keptElements(() => new MemberCard(mayAdminister() ? this.#run : null));
   /** Run a function of actions.js, and show the text that it returns. */
   #run = async (action, subject) => {
     fill(this.#outcome);
     fill(this.#outcome, await action(this.#cluster, subject));
   };
 
-  constructor(about) {
-    super();
-    [this.#isRoot, this.#mayWrite] = [isRoot(about), mayAdminister(about)];
-    this.className = "page";
-  }
-
   start() {
     fill(
       this.#buttons,
-      this.#isRoot && button(texts.snapshot, () => this.#run(downloadSnapshot, this.signal)),
-      this.#mayWrite && button(texts.compact, () => this.#run(compact)),
-      this.#mayWrite && button(texts.addLearner, () => this.#run(addLearner)),
+      isRoot() && button(texts.snapshot, () => this.#run(downloadSnapshot, this.signal)),
+      mayAdminister() && button(texts.compact, () => this.#run(compact)),
+      mayAdminister() && button(texts.addLearner, () => this.#run(addLearner)),
     );
     const showOnly = (sentence, content) => {
       this.#buttons.hidden = true;
@@ -76,12 +68,10 @@ export default class MembersPage extends Component {
       { class: "notice bad", role: "alert" },
       h("strong", {}, texts.alarm(alarm.kind, member && nameOf(member))),
       h("p", {}, texts.alarms[alarm.kind]),
-      this.#mayWrite && button(texts.disarm, () => this.#run(disarm, alarm)),
+      mayAdminister() && button(texts.disarm, () => this.#run(disarm, alarm)),
     );
   }
 }
-
-customElements.define("members-page", MembersPage);
 
 /** Return the title of the page, and the sentence below it. */
 function summary({ members, leader, voters, can_lose, broken_links }) {

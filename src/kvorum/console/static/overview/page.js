@@ -20,22 +20,15 @@ export default class OverviewPage extends Component {
   #clients = h("div", { class: "stack" }, hint(texts.loading));
   /** By element: what it shows. Drawing that again would end a selection, for example in a command. */
   #drawn = new Map();
-  #isRoot;
-
-  constructor(about) {
-    super();
-    this.#isRoot = isRoot(about);
-  }
 
   start() {
-    this.className = "page";
     const clientsStatus = new LiveStatus();
     const busiest = h(
       "div",
       { class: "bar" },
       h("h3", { class: "gap" }, texts.busiest),
       clientsStatus,
-      this.#isRoot && link({ page: "clients" }, {}, texts.allClients),
+      isRoot() && link({ page: "clients" }, {}, texts.allClients),
     );
     fill(
       this,
@@ -92,8 +85,6 @@ export default class OverviewPage extends Component {
     if (members.length) this.#space.follow(usedBytes, report.revision);
   }
 }
-
-customElements.define("overview-page", OverviewPage);
 
 function verified(sentences) {
   const items = sentences.map((sentence) => h("li", {}, prose(sentence)));

@@ -12,10 +12,6 @@ import { SimulatedRaft } from "./simulator.js";
 export default class RaftPage extends Component {
   #view;
 
-  start() {
-    this.className = "page";
-  }
-
   show(route) {
     const [source, View] =
       route.source === "simulator" ? ["simulator", SimulatedRaft] : ["cluster", LiveRaft];
@@ -64,5 +60,4 @@ class LiveRaft extends Component {
   }
 }
 
-customElements.define("raft-page", RaftPage);
 customElements.define("live-raft", LiveRaft);

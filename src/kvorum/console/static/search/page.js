@@ -35,17 +35,11 @@ const CONTEXT_CHARACTERS = 48;
 const searches = new KeptResults();
 
 export default class SearchPage extends Component {
-  #user;
   #text = codeInput({ type: "search", required: true });
   #prefix = codeInput({ placeholder: texts.allKeys });
   #within = select(texts.places, "both");
   #case = h("input", { type: "checkbox" });
   #results = h("div");
-
-  constructor(about) {
-    super();
-    this.#user = about.user;
-  }
 
   start() {
     const changes = () => ({
@@ -65,7 +59,6 @@ export default class SearchPage extends Component {
       checkbox(texts.matchCase, this.#case),
     );
     searches.renewOnSubmit(this);
-    this.className = "page";
     fill(this, pageHeading(texts.pages.search, texts.about), form, this.#results);
     this.#text.focus();
   }
@@ -76,7 +69,7 @@ export default class SearchPage extends Component {
     this.#within.value = Object.hasOwn(texts.places, within) ? within : "both";
     this.#case.checked = Boolean(matchCase);
     const question = { text, typed, prefix, within: this.#within.value, match_case: this.#case.checked };
-    const hits = text && searches.of(this.#user, question, () => new SearchHits(question));
+    const hits = text && searches.of(question, () => new SearchHits(question));
     fill(this.#results, hits || emptyState(texts.noText, h("p", {}, texts.howToType)));
   }
 }
@@ -135,7 +128,6 @@ class SearchHits extends Results {
   }
 }
 
-customElements.define("search-page", SearchPage);
 customElements.define("search-hits", SearchHits);
 
 /** Return the nodes for the value of a hit. A Kubernetes object shows its decoded line with the match. */

@@ -28,7 +28,6 @@ export default class SlowPage extends Component {
 
   start() {
     const status = new LiveStatus();
-    this.className = "page";
     fill(this, pageHeading(texts.pages.slow, texts.aboutSlow, status), this.#content);
     const showError = (error) => {
       this.#drawn = "";
@@ -83,8 +82,6 @@ export default class SlowPage extends Component {
     return [summary, h("tr", {}, h("td", { class: "requests", colspan: GROUP_COLUMNS }, list))];
   }
 }
-
-customElements.define("slow-page", SlowPage);
 
 function listOf(name, requests) {
   const columns = [

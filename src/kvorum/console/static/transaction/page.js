@@ -4,6 +4,7 @@ import { call, failure } from "../lib/api.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { button, Component, copyButton, errorBox, fill, h, pageHeading, redraw, toggle } from "../lib/dom.js";
 import { draftStore } from "../lib/drafts.js";
+import { about } from "../lib/permissions.js";
 import { sleep } from "../lib/schedule.js";
 import { texts } from "../texts/transaction.js";
 import { plain } from "../values/colours.js";
@@ -43,22 +44,15 @@ class TransactionDraft {
 }
 
 export default class TransactionPage extends Component {
-  #isReadOnly;
   #draft = drafts.get("") ?? new TransactionDraft();
   #form = h("form", { class: "stack", oninput: () => this.#writeCode() });
   #result = this.#draft.result;
   #codePane = this.#draft.codePane;
   #edits = 0;
 
-  constructor(about) {
-    super();
-    this.#isReadOnly = about.read_only;
-    drafts.set("", this.#draft);
-  }
-
   start() {
-    const run = !this.#isReadOnly && button(texts.review, () => this.#review(), { class: "primary" });
-    this.className = "page";
+    drafts.set("", this.#draft);
+    const run = !about.read_only && button(texts.review, () => this.#review(), { class: "primary" });
     fill(this.#form, this.#draft.blocks, h("div", {}, run));
     fill(this, pageHeading(texts.pages.transaction, texts.about), this.#form, this.#result, this.#codePane);
     this.#writeCode();
@@ -119,8 +113,6 @@ export default class TransactionPage extends Component {
     redraw(this.#codePane, h("div", { class: "bar" }, bar), content);
   }
 }
-
-customElements.define("transaction-page", TransactionPage);
 
 function codeView(answer, code) {
   const hint = (text) => h("p", { class: "hint" }, text);

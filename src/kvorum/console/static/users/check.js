@@ -1,26 +1,22 @@
 // The form that says what a user may do with a key, and why.
 
 import { call, failure } from "../lib/api.js";
-import { parseKey, showKey } from "../lib/bytes.js";
+import { fromText, parseKey, showKey } from "../lib/bytes.js";
 import { codeInput, Component, errorBox, field, fill, h } from "../lib/dom.js";
+import { about } from "../lib/permissions.js";
 import { texts } from "../texts/users.js";
 import { showName, showRange } from "./names.js";
 
 export class AccessCheck extends Component {
-  #user = codeInput({ required: true, list: "user-names" });
+  #user = codeInput({ required: true, list: "user-names", value: showKey(fromText(about.user)) });
   #key = codeInput({ required: true });
   #names = h("datalist", { id: "user-names" });
   #result = h("div", { class: "stack", "aria-live": "polite" });
   /** The fields of the newest call, or null if the inputs have changed since. */
   #asked = null;
 
-  constructor(user) {
-    super();
-    this.#user.value = showKey(user);
-    this.className = "card stack";
-  }
-
   start() {
+    this.className = "card stack";
     const onsubmit = () => this.#ask();
     const oninput = () => {
       this.#asked = null;

@@ -5,6 +5,7 @@ import { call, failure, logIn } from "../lib/api.js";
 import { fromText, parseKey, showKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { checkbox, codeInput, errorBox, field, fill, h, select, warning } from "../lib/dom.js";
+import { about } from "../lib/permissions.js";
 import { texts } from "../texts/users.js";
 import { showEffect } from "./effect.js";
 import { ROOT, showName, showRange } from "./names.js";
@@ -64,13 +65,13 @@ export async function addUser() {
   return (await change("add_user", fields, asked)) && texts.userAdded(showName(fields().user));
 }
 
-export async function changePassword({ user }, isYou, login) {
+export async function changePassword({ user }, isYou) {
   const [[password], controls] = passwordInputs();
   const name = codeInput({ readonly: true, autocomplete: "username", value: showKey(user) });
   const content = [isYou && warning(texts.isYou), form(field(texts.user, name), controls)];
   const asked = question(texts.passwordTitle(showName(user)), texts.change, texts.passwordEffect, ...content);
   // The new password ends the user's login. If the next one fails, the page asks for it.
-  if (isYou) asked.onanswer = () => logIn(login, password.value).catch(failure);
+  if (isYou) asked.onanswer = () => logIn(about.user, password.value).catch(failure);
   const isDone = await change("change_password", () => ({ user, password: password.value }), asked);
   return isDone && texts.passwordChanged(showName(user));
 }

@@ -6,6 +6,7 @@ import { fromText, parseKey } from "../lib/bytes.js";
 import { button, codeInput, Component, errorBox, field, fill, h, pageHeading, redraw } from "../lib/dom.js";
 import { pager } from "../lib/lists.js";
 import { callPatiently } from "../lib/live.js";
+import { about } from "../lib/permissions.js";
 import { sleep } from "../lib/schedule.js";
 import { texts } from "../texts/users.js";
 import { AccessCheck } from "./check.js";
@@ -18,8 +19,7 @@ import { ROOT } from "./names.js";
 const TYPING_MS = 300;
 
 export default class UsersPage extends Component {
-  #about;
-  #check;
+  #check = new AccessCheck();
   /** The fields of the call, which choose the users, roles and ranges. */
   #chosen = {};
   #loading = new AbortController();
@@ -30,13 +30,6 @@ export default class UsersPage extends Component {
   #outcome = h("div", { "aria-live": "polite" });
   #isAsking = false;
   #matrices = h("div", { class: "matrices" }, h("p", { class: "loading" }, texts.loading));
-
-  constructor(about) {
-    super();
-    this.#about = about;
-    this.#check = new AccessCheck(fromText(about.user));
-    this.className = "page";
-  }
 
   start() {
     const reload = button(texts.reload, () => this.#load());
@@ -102,7 +95,7 @@ export default class UsersPage extends Component {
     if (is_enabled) fill(this.#advice);
     this.#check.refresh(users.map(({ name }) => name));
 
-    const run = may_change && !this.#about.read_only && ((dialog, subject) => this.#run(dialog, subject));
+    const run = may_change && !about.read_only && ((dialog, subject) => this.#run(dialog, subject));
     const action = (label, dialog, subject) =>
       run && button(label, () => run(dialog, subject), { name: label });
     const pages = (kind) =>
@@ -127,8 +120,7 @@ export default class UsersPage extends Component {
     if (this.#isAsking) return; // a second click while the preview loads
     this.#isAsking = true;
     fill(this.#outcome);
-    const { user } = this.#about;
-    const result = await dialog(subject, subject.user === fromText(user), user).catch(failure);
+    const result = await dialog(subject, subject.user === fromText(about.user)).catch(failure);
     this.#isAsking = false;
     if (result instanceof Error) fill(this.#outcome, errorBox(result));
     else if (result) fill(this.#outcome, h("p", { class: "notice outcome" }, result));
@@ -136,8 +128,6 @@ export default class UsersPage extends Component {
     await this.#load();
   }
 }
-
-customElements.define("users-page", UsersPage);
 
 function section(title, buttons, ...content) {
   return h(

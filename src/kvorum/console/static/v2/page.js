@@ -16,6 +16,7 @@ import {
 } from "../lib/dom.js";
 import { mayDiscard } from "../lib/drafts.js";
 import { LiveStatus, follow } from "../lib/live.js";
+import { about } from "../lib/permissions.js";
 import { queryForm } from "../lib/query.js";
 import { texts } from "../texts/v2.js";
 import { ValueView } from "../values/value-view.js";
@@ -24,7 +25,6 @@ import { session } from "./session.js";
 import { NodeEditor, deleteNode } from "./writes.js";
 
 export default class V2Page extends Component {
-  #isReadOnly;
   #path = null;
   /** The last message about the path, or null. */
   #message = null;
@@ -48,17 +48,11 @@ export default class V2Page extends Component {
   #content = h("div", { class: "stack" });
   #value;
 
-  constructor(about) {
-    super();
-    this.#isReadOnly = about.read_only;
-    session.continueFor(about.user);
-  }
-
   start() {
+    session.continueFor(about.user);
     const changes = () => ({ path: parseKey(this.#pathInput.value).replace(/^\/?/, "/") });
     const form = queryForm(texts.open, changes, field(texts.path, this.#pathInput));
     form.append(this.#account);
-    this.className = "page";
     fill(
       this,
       pageHeading(texts.pages.v2, texts.about, this.#status),
@@ -168,7 +162,7 @@ export default class V2Page extends Component {
       ...(node.is_directory ? ["newKey", "newDirectory"] : ["edit"]).map(edit),
       ...(this.#path === "/" ? [] : [node.is_directory && edit("editTtl"), remove]),
     ];
-    return [node.is_directory && this.#filter, ...(this.#isReadOnly ? [] : writes)];
+    return [node.is_directory && this.#filter, ...(about.read_only ? [] : writes)];
   }
 
   #edit(kind) {
@@ -207,5 +201,3 @@ export default class V2Page extends Component {
     this.show({ path: this.#path });
   }
 }
-
-customElements.define("v2-page", V2Page);

@@ -10,16 +10,10 @@ import { EventList } from "./event-list.js";
 const watches = new KeptResults();
 
 export default class WatchPage extends Component {
-  #user;
   #prefix = codeInput({ placeholder: texts.allKeys });
   #from = revisionInput(texts.now);
   #status = h("span");
   #content = h("div");
-
-  constructor(about) {
-    super();
-    this.#user = about.user;
-  }
 
   start() {
     const changes = () => ({ prefix: parseKey(this.#prefix.value), from: this.#from.value });
@@ -30,7 +24,6 @@ export default class WatchPage extends Component {
       field(texts.from, this.#from),
     );
     watches.renewOnSubmit(this);
-    this.className = "page";
     fill(this, pageHeading(texts.pages.watch, texts.about, this.#status), form, this.#content);
   }
 
@@ -39,7 +32,7 @@ export default class WatchPage extends Component {
     const from = revisionIn(route.from);
     this.#prefix.value = showKey(route.prefix);
     this.#from.value = from || "";
-    const watch = watches.of(this.#user, [route.prefix, from], () => new PrefixWatch(route.prefix, from));
+    const watch = watches.of([route.prefix, from], () => new PrefixWatch(route.prefix, from));
     fill(this.#status, watch.status);
     fill(this.#content, watch);
   }
@@ -109,5 +102,4 @@ class PrefixWatch extends Component {
   }
 }
 
-customElements.define("watch-page", WatchPage);
 customElements.define("prefix-watch", PrefixWatch);
