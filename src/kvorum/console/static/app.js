@@ -2,7 +2,7 @@
 
 import { call, failure, logIn, refusals, takeAccessKey } from "./lib/api.js";
 import { certificateAdvice } from "./lib/command.js";
-import { button, emptyState, errorBox, field, fill, h } from "./lib/dom.js";
+import { button, emptyState, errorBox, field, fill, h, retryButton } from "./lib/dom.js";
 import { discardDrafts, mayDiscard } from "./lib/drafts.js";
 import { about, setAbout } from "./lib/permissions.js";
 import { currentRoute } from "./lib/router.js";
@@ -38,8 +38,7 @@ async function start() {
     fill(main);
     showRoute();
   } catch (error) {
-    if (!["access", "login"].includes(failure(error).kind))
-      showInstead(errorBox(error, button(texts.retry, start)));
+    if (!["access", "login"].includes(failure(error).kind)) showInstead(errorBox(error, retryButton(start)));
   }
 }
 
@@ -75,7 +74,7 @@ async function load(name) {
     showInstead(
       errorBox(
         { kind: "offline", message: error.message },
-        button(texts.retry, () => location.reload()),
+        retryButton(() => location.reload()),
       ),
     );
     return false;

@@ -1,7 +1,6 @@
 // The newest lines of the members' audit logs. The route has the question (audit.py).
 
 import { DataAge } from "../lib/age.js";
-import { failure } from "../lib/api.js";
 import { fromText, parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import {
   checkbox,
@@ -31,7 +30,6 @@ export default class AuditPage extends Component {
   #deletions = h("input", { type: "checkbox" });
   #results = h("div");
   #age = new DataAge();
-  #loading = new AbortController();
 
   start() {
     const changes = () => ({
@@ -53,27 +51,21 @@ export default class AuditPage extends Component {
     const content = h("div", { class: "stack" }, hint(texts.loading));
     fill(this.#results, content);
     this.#age.show(null);
-    this.#loading.abort();
-    this.#loading = new AbortController();
-    const signal = AbortSignal.any([this.signal, this.#loading.signal]);
     const fail = (error) => fill(content, refusal(error));
-    try {
-      const question = {
-        key: prefix,
-        prefix: Boolean(prefix),
-        deletions: this.#deletions.checked,
-        limit: LINES,
-      };
-      const { lines, members } = await callPatiently("audit", question, signal, fail);
-      fill(content, listOf(lines, members), problemsOf(members));
-      this.#age.show();
-    } catch (error) {
-      if (failure(error)) fail(error);
-    }
+    const question = {
+      key: prefix,
+      prefix: Boolean(prefix),
+      deletions: this.#deletions.checked,
+      limit: LINES,
+    };
+    const answer = await callPatiently("audit", question, this.renewSignal(), fail);
+    if (!answer) return;
+    fill(content, listOf(answer), problemsOf(answer.members));
+    this.#age.show();
   }
 }
 
-function listOf(lines, members) {
+function listOf({ lines, members }) {
   const isOn = members.some((member) => member.is_searched);
   if (!lines.length) return emptyState(texts.noLines, !isOn && h("p", {}, texts.howToAudit));
   const columns = [

@@ -2,7 +2,7 @@
 
 import { call, CallError, callOnce, failure, stream } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import { button, checkbox, errorBox, fill, h, onFirstClick, warning } from "../lib/dom.js";
+import { checkbox, errorBox, fill, firstClickButton, h, warning } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
 import { recordDeletion } from "./deletions.js";
 import { Footprint, parseFootprint } from "./footprint.js";
@@ -42,22 +42,15 @@ export class ChangeDialog {
   #content = h("div", { class: "stack" });
   #summary = h("div", { class: "stack", "aria-live": "polite" });
   #buttons = h("div", { class: "bar buttons" });
-  #leave = button(
-    texts.cancel,
-    onFirstClick(() => this.#stopOrClose()),
-  );
+  #leave = firstClickButton(texts.cancel, () => this.#stopOrClose());
   #dialog;
 
   /** Open the dialog. `ondone` is called after the last transaction. */
   constructor(change, ondone = () => {}) {
     [this.#change, this.#words, this.#ondone] = [change, texts.changes[change.kind], ondone];
-    const only = (handle) => (event) => {
-      event.preventDefault();
-      handle(event);
-    };
     const form = h(
       "form",
-      { onsubmit: only(() => this.#preview()) },
+      { onsubmit: () => this.#preview() },
       fill(this.#inputs, change.inputs),
       this.#content,
       this.#summary,
@@ -71,8 +64,10 @@ export class ChangeDialog {
       onclose,
       // A held Enter would also press the next buttons: Stop, and then Close.
       onkeydown: (event) => event.key === "Enter" && event.repeat && event.preventDefault(),
-      // An input for a file has this event, too.
-      oncancel: only(({ target }) => target === this.#dialog && this.#stopOrClose()),
+      oncancel: (event) => {
+        event.preventDefault();
+        if (event.target === this.#dialog) this.#stopOrClose(); // an input for a file has this event, too
+      },
     };
     this.#dialog = h("dialog", attributes, h("h2", {}, this.#words.title), form);
     document.body.append(this.#dialog);
@@ -139,9 +134,9 @@ export class ChangeDialog {
     const one = isDeletion && plan.keys > limits.max_ops ? texts.oneUnlessChanged : texts.oneTransaction;
     const summary = count === 1 ? h("p", {}, one) : warning(texts.manyTransactions(count));
     const look = isDeletion ? "primary danger" : "primary";
-    const agree = onFirstClick(() => this.#write());
+    const agree = firstClickButton(this.#words.action(plan.keys), () => this.#write(), { class: look });
     this.#content.prepend(summary); // below the list it would be out of sight
-    this.#show([], texts.cancel, button(this.#words.action(plan.keys), agree, { class: look }));
+    this.#show([], texts.cancel, agree);
   }
 
   async #write() {
@@ -157,10 +152,8 @@ export class ChangeDialog {
     addEventListener("beforeunload", keepPage);
     try {
       for (; done.batches < batches.length && !this.#shallStop; done.batches++) {
-        [progress.value, counter.textContent] = [
-          done.batches,
-          texts.progress(this.#words.done, done.keys, keys),
-        ];
+        progress.value = done.batches;
+        counter.textContent = texts.progress(this.#words.done, done.keys, keys);
         await this.#writeBatch(done);
       }
       this.#report(null);
@@ -219,12 +212,7 @@ export class ChangeDialog {
     ];
     const skipped = [...done.skipped.totals(), ...done.skipped.list()];
     const unsent = done.batches + Number(Boolean(done.hasDoubt));
-    const undo =
-      (done.keys > 0 || done.hasDoubt) &&
-      button(
-        texts.undo,
-        onFirstClick(() => this.#undo(unsent)),
-      );
+    const undo = (done.keys > 0 || done.hasDoubt) && firstClickButton(texts.undo, () => this.#undo(unsent));
     if (done.batches === batches.length) {
       this.#show([...lines, ...skipped], texts.close, [undo]);
       return this.#ondone();
@@ -237,10 +225,7 @@ export class ChangeDialog {
     const problem =
       error &&
       problemBox(UNCERTAIN.includes(error.kind) ? { kind: "uncertain", message: error.message } : error);
-    const next = button(
-      texts.continue,
-      onFirstClick(() => this.#write()),
-    );
+    const next = firstClickButton(texts.continue, () => this.#write());
     this.#show([...lines, ...parts, ...skipped, problem], texts.close, [undo, next]);
   }
 

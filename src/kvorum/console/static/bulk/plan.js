@@ -58,11 +58,9 @@ export class Plan {
       const size = row.key.length + (row.value === undefined ? row.before_size : sizeOf(row.value));
       for (const name of groupsOf(row)) {
         const total = (this.#totals[name] ??= { keys: 0, bytes: 0 });
-        [total.keys, total.bytes, counts[name]] = [
-          total.keys + 1,
-          total.bytes + size,
-          (counts[name] ?? 0) + 1,
-        ];
+        total.keys++;
+        total.bytes += size;
+        counts[name] = (counts[name] ?? 0) + 1;
       }
     }
     const [first, last] = [rows[0], rows.at(-1)].map((row) => row.source ?? row.key);
@@ -72,10 +70,6 @@ export class Plan {
     if (!WRITES.includes(rows[0].kind)) return;
     this.batches.push(this.#parts.at(-1));
     this.keys += rows.length;
-  }
-
-  get isEmpty() {
-    return !this.#parts.length;
   }
 
   #groups() {
@@ -97,7 +91,7 @@ export class Plan {
 
   /** Return the keys, with a choice of their group. Call this when the plan is complete. */
   list() {
-    if (this.isEmpty) return [];
+    if (!this.#parts.length) return [];
     this.#showPage("", 0);
     const onchange = ({ target }) => this.#showPage(target.value, 0);
     const choice = select({ "": texts.all, ...Object.fromEntries(this.#groups()) }, "", { onchange });

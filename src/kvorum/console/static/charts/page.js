@@ -43,14 +43,7 @@ export default class ChartsPage extends Component {
       fill(this.#notes, errorBox(error));
       this.show(currentRoute());
     };
-    follow(
-      "charts",
-      () => ({}),
-      ({ members }) => this.#receive(members),
-      status,
-      this.signal,
-      onerror,
-    );
+    follow("charts", {}, ({ members }) => this.#receive(members), status, this.signal, onerror);
   }
 
   #receive(members) {

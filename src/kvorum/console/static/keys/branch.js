@@ -44,21 +44,9 @@ export class Branch {
   #sizes = new Measurement();
   /** The keys that were created or deleted while a listing runs. */
   #waiting = [];
-  #more = h(
-    "li",
-    {},
-    button(texts.showMore, () => this.#showMore(), { class: "row more", tabindex: -1 }),
-  );
-  #earlier = h(
-    "li",
-    {},
-    button(texts.showEarlier, () => this.#showEarlier(), { class: "row more", tabindex: -1 }),
-  );
-  #first = h(
-    "li",
-    {},
-    button(texts.showFirst, () => this.#showFrom(""), { class: "row more manual", tabindex: -1 }),
-  );
+  #more = endItem(texts.showMore, () => this.#showMore());
+  #earlier = endItem(texts.showEarlier, () => this.#showEarlier());
+  #first = endItem(texts.showFirst, () => this.#showFrom(""), "row more manual");
   list = h("ul", {}, h("li", { class: "loading" }, texts.loading));
   /** Whether the branch needs another listing. */
   isStale = false;
@@ -301,4 +289,9 @@ export class Branch {
     const at = separator ? key.indexOf(separator, this.prefix.length) : -1;
     return at < 0 ? key : key.slice(0, at + separator.length);
   }
+}
+
+/** Return the item at an end of a branch that leads to further rows. */
+function endItem(label, onclick, look = "row more") {
+  return h("li", {}, button(label, onclick, { class: look, tabindex: -1 }));
 }

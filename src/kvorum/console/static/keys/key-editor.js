@@ -16,11 +16,7 @@ import { isEditableText, ValueInput } from "../values/value-input.js";
 const TYPING_MS = 300;
 const FORMS = ["text", "json", "yaml", "hex"];
 /** The open editors by key; "" is a new key. They stay open while the page shows other keys. */
-const editors = draftStore();
-
-export function editorOf(key) {
-  return editors.get(key);
-}
+export const editors = draftStore();
 
 /** Return the existing keys that have unsaved changes. An editor sends `draftchange` when that may differ. */
 export function draftedKeys() {
@@ -203,11 +199,8 @@ class KeyEditor extends HTMLElement {
   }
 
   async #save(problem) {
-    const [key, value, before] = [
-      this.#key || parseKey(this.#keyInput.value),
-      this.#input.value,
-      this.#base?.value ?? null,
-    ];
+    const key = this.#key || parseKey(this.#keyInput.value);
+    const [value, before] = [this.#input.value, this.#base?.value ?? null];
     if (!key) return this.#warn(texts.keyIsEmpty);
     if (value === null) return this.#warn(texts.invalidHex);
     fill(this.#problem);

@@ -5,8 +5,8 @@ import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { diffView } from "../values/diff-view.js";
-import { button, Component, emptyState, errorBox, fact, fill, h, warning } from "../lib/dom.js";
-import { editorOf, openEditor } from "./key-editor.js";
+import { button, Component, emptyState, errorBox, fact, fill, h, retryButton, warning } from "../lib/dom.js";
+import { editors, openEditor } from "./key-editor.js";
 import { KeyHistory } from "./key-history.js";
 import { link } from "../lib/router.js";
 import { throttled } from "../lib/schedule.js";
@@ -37,7 +37,7 @@ export class KeyView extends Component {
     this.#key = key;
     this.#value = valueViewOf(key);
     this.#history = new KeyHistory(key, mayWrite(key) ? (version) => this.#restore(version) : null);
-    this.addEventListener("editorchange", () => (editorOf(key) ? this.#draw() : this.#load()));
+    this.addEventListener("editorchange", () => (editors.has(key) ? this.#draw() : this.#load()));
     this.addEventListener("newerversion", () => this.refresh());
   }
 
@@ -75,7 +75,7 @@ export class KeyView extends Component {
 
   #draw() {
     const kv = this.#kv;
-    const editor = editorOf(this.#key);
+    const editor = editors.get(this.#key);
     if (!editor && this.querySelector("key-editor:focus-within")) this.focus();
     const hasActions = Boolean(kv) && !editor && mayWrite(this.#key);
     fill(
@@ -93,7 +93,7 @@ export class KeyView extends Component {
         errorBox(
           this.#error,
           kv !== undefined && h("p", {}, texts.mayBeOutdated),
-          button(texts.retry, () => this.#load()),
+          retryButton(() => this.#load()),
           this.#age,
         ),
       described && facts(described),
@@ -128,18 +128,20 @@ export class KeyView extends Component {
     await this.#load();
   }
 
-  async #restore({ value, version, lease }) {
-    const fields = { key: this.#key, value, mod_revision: this.#kv?.mod_revision ?? 0 };
-    const content = [
-      lease && !this.#kv && warning(texts.losesLease),
-      diffView(this.#kv?.value ?? null, value),
-    ];
-    await confirmWrite("put", fields, { title: texts.restoreTitle(version), action: texts.restore, content });
+  async #restore(kv) {
+    await confirmRestore(this.#key, kv, this.#kv, texts.restoreTitle(kv.version));
     await this.#load();
   }
 }
 
 customElements.define("key-view", KeyView);
+
+/** Offer to give a key the value of an earlier key-value. `now` is the current one, or null. */
+export function confirmRestore(key, { value, lease }, now, title) {
+  const fields = { key, value, mod_revision: now?.mod_revision ?? 0 };
+  const content = [lease && !now && warning(texts.losesLease), diffView(now?.value ?? null, value)];
+  return confirmWrite("put", fields, { title, action: texts.restore, content });
+}
 
 export function valueViewOf(key) {
   return new ValueView(showShortKey(key.slice(key.lastIndexOf("/") + 1)) || texts.value);

@@ -121,13 +121,7 @@ export default class KeysPage extends Component {
     this.#status.updatedAt = null;
     this.#status.hidden = Boolean(revision);
     if (revision) return;
-    follow(
-      "changes",
-      () => ({ prefix }),
-      (message) => this.#receive(message),
-      this.#status,
-      this.#tree.signal,
-    );
+    follow("changes", { prefix }, (message) => this.#receive(message), this.#status, this.#tree.signal);
   }
 
   #receive({ since, changes, busy }) {

@@ -3,7 +3,6 @@
 import { DataAge } from "../lib/age.js";
 import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import { confirmWrite } from "../lib/confirm.js";
 import {
   button,
   Component,
@@ -15,13 +14,14 @@ import {
   openDialog,
   prose,
   redraw,
+  retryButton,
   warning,
 } from "../lib/dom.js";
 import { link, navigate } from "../lib/router.js";
 import { mayWrite } from "../lib/permissions.js";
 import { texts } from "../texts/past.js";
 import { diffView } from "../values/diff-view.js";
-import { facts, valueViewOf } from "./key-view.js";
+import { confirmRestore, facts, valueViewOf } from "./key-view.js";
 
 /** Return the `oldest` and the `newest` revision. The call reads a key that the user may probably read. */
 function readSpan({ key, prefix }, signal) {
@@ -133,7 +133,7 @@ export class PastKey extends Component {
           this.#heading(),
           errorBox(
             error,
-            button(texts.retry, () => this.start()),
+            retryButton(() => this.start()),
           ),
         );
     }
@@ -170,14 +170,8 @@ export class PastKey extends Component {
     );
   }
 
-  async #restore({ value, lease }, now) {
-    const fields = { key: this.#key, value, mod_revision: now?.mod_revision ?? 0 };
-    const content = [lease && !now && warning(texts.losesLease), diffView(now?.value ?? null, value)];
-    await confirmWrite("put", fields, {
-      title: texts.restorePast(this.#revision),
-      action: texts.restore,
-      content,
-    });
+  async #restore(past, now) {
+    await confirmRestore(this.#key, past, now, texts.restorePast(this.#revision));
     await this.start();
   }
 }

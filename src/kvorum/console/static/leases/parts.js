@@ -24,14 +24,7 @@ export class TimedView extends Component {
     const fail = (error) => fill(this, errorBox(error, error.kind === "denied" && h("p", {}, whyDenied)));
     status.updatedAt = null;
     fill(this, h("p", { class: "loading" }, texts.loading));
-    follow(
-      name,
-      () => fields,
-      (changes) => this.#receive(changes),
-      status,
-      this.signal,
-      fail,
-    );
+    follow(name, fields, (changes) => this.#receive(changes), status, this.signal, fail);
   }
 
   #receive(changes) {

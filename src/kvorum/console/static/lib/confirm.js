@@ -2,7 +2,7 @@
 
 import { callOnce, failure } from "./api.js";
 import { showShortKey } from "./bytes.js";
-import { button, errorBox, fill, h, onFirstClick } from "./dom.js";
+import { button, errorBox, fill, firstClickButton, h } from "./dom.js";
 import { findOutcome } from "./outcome.js";
 import { texts } from "../texts/common.js";
 
@@ -54,7 +54,7 @@ export function confirmWrite(
     fill(problem, h("p", { class: look, role: "alert" }, texts.lostResponse[found]));
     cancel.focus();
   };
-  const agree = button(action, onFirstClick(write), { class: isDanger ? "primary danger" : "primary" });
+  const agree = firstClickButton(action, write, { class: isDanger ? "primary danger" : "primary" });
   const cancel = button(texts.cancel, () => dialog.close());
   const problem = h("div");
   const onkeydown = (event) => {

@@ -45,9 +45,13 @@ export function button(label, onclick, attributes = {}) {
   return h("button", { type: "button", onclick, ...attributes }, label);
 }
 
-/** Return a listener that ignores the second click of a double click, which may have hit a new button. */
-export function onFirstClick(handle) {
-  return ({ detail }) => detail < 2 && handle();
+/** Return a button that ignores the second click of a double click, which may have been meant for a former one. */
+export function firstClickButton(label, onclick, attributes) {
+  return button(label, ({ detail }) => detail < 2 && onclick(), attributes);
+}
+
+export function retryButton(onclick) {
+  return button(texts.retry, onclick);
 }
 
 /** Return buttons of which one is pressed. `choices` are keys of `labels`. */
@@ -117,12 +121,14 @@ export function fact(name, value) {
   return h("div", {}, h("dt", {}, name), h("dd", {}, value));
 }
 
-/** Open a dialog that the user can always close. Returns the `dialog`, and the signal `closed`. */
+/** Open a dialog that the user can always close. Returns the `dialog`, the signal `closed`, and a promise of its `result`. */
 export function openDialog(title, content, buttons, attributes = {}) {
   const controller = new AbortController();
+  const { promise: result, resolve } = Promise.withResolvers();
   const onclose = () => {
     controller.abort();
     dialog.remove();
+    resolve(dialog.returnValue);
   };
   const parts = [
     h("h2", {}, title),
@@ -132,7 +138,7 @@ export function openDialog(title, content, buttons, attributes = {}) {
   const dialog = h("dialog", { "aria-label": title, onclose, ...attributes }, ...parts);
   document.body.append(dialog);
   dialog.showModal();
-  return { dialog, closed: controller.signal };
+  return { dialog, closed: controller.signal, result };
 }
 
 /** Return a button that copies a text, or null on a page that may not use the clipboard. */
@@ -193,6 +199,7 @@ export function emptyState(title, ...more) {
 /** An element that works while it is in the document. `signal` ends its calls when it is removed. */
 export class Component extends HTMLElement {
   #controller;
+  #renewed;
 
   connectedCallback() {
     this.#controller = new AbortController();
@@ -205,5 +212,12 @@ export class Component extends HTMLElement {
 
   get signal() {
     return this.#controller.signal;
+  }
+
+  /** Abort the signal that this method has returned last, and return a new one, which also ends with `signal`. */
+  renewSignal() {
+    this.#renewed?.abort();
+    this.#renewed = new AbortController();
+    return AbortSignal.any([this.signal, this.#renewed.signal]);
   }
 }

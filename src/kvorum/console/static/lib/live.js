@@ -35,14 +35,14 @@ customElements.define("live-status", LiveStatus);
 
 /**
  * Pass the messages of a stream to `receive` while the page is visible, and open it again after a failure.
- * `fields` returns the fields for each attempt. `onerror` gets each CallError.
+ * Each attempt reads `fields` again, or calls it if it is a function. `onerror` gets each CallError.
  */
 export function follow(name, fields, receive, status, signal, onerror = () => {}) {
   whileVisible(async (visible) => {
     status.show("connecting");
     while (!visible.aborted) {
       try {
-        for await (const message of stream(name, fields(), visible)) {
+        for await (const message of stream(name, typeof fields === "function" ? fields() : fields, visible)) {
           status.updatedAt = Date.now();
           if (status.dataset.state !== "busy") status.show("live");
           receive(message);
@@ -57,14 +57,14 @@ export function follow(name, fields, receive, status, signal, onerror = () => {}
   }, signal);
 }
 
-/** Return the answer to a read, which is tried again while nothing responds. `onerror` gets those CallErrors. */
+/** Return the answer to a read, or null. It is tried again while nothing responds. `onerror` gets each CallError. */
 export async function callPatiently(name, fields, signal, onerror) {
   for (;;) {
     try {
       return await call(name, fields, signal);
     } catch (error) {
-      if (!["unavailable", "offline"].includes(error.kind)) throw error;
-      onerror(error);
+      if (failure(error)) onerror(error);
+      if (!["unavailable", "offline"].includes(error.kind)) return null;
     }
     do await sleep(RETRY_MS, signal);
     while (document.hidden && !signal.aborted);

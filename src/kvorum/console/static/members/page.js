@@ -42,14 +42,7 @@ export default class MembersPage extends Component {
     };
     showOnly(texts.loading);
     const receive = (changes) => this.#draw((this.#cluster = { ...this.#cluster, ...changes }));
-    follow(
-      "members",
-      () => ({}),
-      receive,
-      this.#status,
-      this.signal,
-      (error) => showOnly("", errorBox(error)),
-    );
+    follow("members", {}, receive, this.#status, this.signal, (error) => showOnly("", errorBox(error)));
   }
 
   #draw(cluster) {

@@ -9,7 +9,7 @@ import { nameOf } from "./cluster.js";
  * Offer a snapshot of the voter that has applied the most. Returns a text about the file, if one was saved.
  * Without a quorum, or after the member has failed to reach one, the offer is the member's own copy.
  */
-export function downloadSnapshot({ members, leader }, pageSignal) {
+export async function downloadSnapshot({ members, leader }, pageSignal) {
   const [member] = members
     .filter(({ status, is_learner }) => status && !is_learner)
     .sort((one, other) => other.status.applied - one.status.applied);
@@ -32,12 +32,14 @@ export function downloadSnapshot({ members, leader }, pageSignal) {
   const agree = button(texts.download, download, { class: "primary" });
   const cancel = button(texts.cancel, () => dialog.close());
   const effect = h("p", {}, texts.snapshotEffect(nameOf(member), member.status.size));
-  const { dialog, closed } = openDialog(texts.snapshotTitle, [effect, state, caveat], [cancel, agree]);
+  const { dialog, closed, result } = openDialog(
+    texts.snapshotTitle,
+    [effect, state, caveat],
+    [cancel, agree],
+  );
   if (leader === "0") offerOwnCopy();
   pageSignal.addEventListener("abort", () => dialog.close(), { signal: closed });
-  return new Promise((resolve) =>
-    closed.addEventListener("abort", () => resolve(dialog.returnValue || null)),
-  );
+  return (await result) || null;
 }
 
 /** Download the file, and show the progress or the error in `state`. Returns a text, or the error. */

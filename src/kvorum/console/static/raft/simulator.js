@@ -21,7 +21,6 @@ export class SimulatedRaft extends Component {
   #bug = select(texts.bugs, "");
   #verdict = h("div", { class: "verdict", role: "status" });
   #result = h("div");
-  #running;
 
   start() {
     const onsubmit = () => navigate({ seed: this.#seed.value, bug: this.#bug.value });
@@ -31,14 +30,13 @@ export class SimulatedRaft extends Component {
   }
 
   show({ seed = "", bug = "" }) {
-    this.#running?.abort();
-    this.#running = new AbortController();
+    const signal = this.renewSignal();
     // The address may name any bug of the simulator.
     if (![...this.#bug.options].some(({ value }) => value === bug))
       this.#bug.add(new Option(bug.slice(0, 40), bug));
     [this.#seed.value, this.#bug.value] = [seed || this.#seed.value || FIRST_SEED, bug];
     fill(this.#verdict);
-    if (seed) this.#run(Number(seed), bug, AbortSignal.any([this.signal, this.#running.signal]));
+    if (seed) this.#run(Number(seed), bug, signal);
     else fill(this.#result, emptyState(texts.noRun, h("p", {}, texts.aboutRuns)));
   }
 

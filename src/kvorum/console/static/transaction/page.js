@@ -2,7 +2,18 @@
 
 import { call, failure } from "../lib/api.js";
 import { confirmWrite } from "../lib/confirm.js";
-import { button, Component, copyButton, errorBox, fill, h, pageHeading, redraw, toggle } from "../lib/dom.js";
+import {
+  button,
+  Component,
+  copyButton,
+  errorBox,
+  fill,
+  h,
+  pageHeading,
+  redraw,
+  retryButton,
+  toggle,
+} from "../lib/dom.js";
 import { draftStore } from "../lib/drafts.js";
 import { about } from "../lib/permissions.js";
 import { sleep } from "../lib/schedule.js";
@@ -106,7 +117,7 @@ export default class TransactionPage extends Component {
       answer instanceof Error
         ? errorBox(
             answer,
-            button(texts.retry, () => this.#writeCode()),
+            retryButton(() => this.#writeCode()),
           )
         : codeView(answer, code);
     this.#codePane.inert = false;

@@ -8,7 +8,7 @@ import { checkbox, codeInput, errorBox, field, fill, h, select, warning } from "
 import { about } from "../lib/permissions.js";
 import { texts } from "../texts/users.js";
 import { showEffect } from "./effect.js";
-import { ROOT, showName, showRange } from "./names.js";
+import { ROOT, showName } from "./names.js";
 
 function question(title, action, effect, ...more) {
   const isDanger = [texts.delete, texts.revoke].includes(action);

@@ -22,7 +22,6 @@ export default class UsersPage extends Component {
   #check = new AccessCheck();
   /** The fields of the call, which choose the users, roles and ranges. */
   #chosen = {};
-  #loading = new AbortController();
   #badge = h("span");
   #age = new DataAge();
   #notice = h("div");
@@ -55,35 +54,27 @@ export default class UsersPage extends Component {
 
   async #load(changes = {}, delayMs = 0) {
     Object.assign(this.#chosen, changes);
-    this.#loading.abort();
-    this.#loading = new AbortController();
-    const signal = AbortSignal.any([this.signal, this.#loading.signal]);
+    const signal = this.renewSignal();
     this.#matrices.ariaBusy = "true";
     await sleep(delayMs, signal);
     const fail = (error) => {
       fill(this.#matrices, errorBox(error, error.kind === "denied" && button(texts.logIn, offerLogin)));
       this.#matrices.ariaBusy = "false";
     };
-    try {
-      const answer = await callPatiently("users", this.#chosen, signal, fail);
-      this.#draw(answer);
-      this.#age.show();
-      this.#matrices.ariaBusy = "false";
-      if (!answer.is_enabled) this.#advise(signal);
-    } catch (error) {
-      if (failure(error)) fail(error);
-    }
+    const answer = await callPatiently("users", this.#chosen, signal, fail);
+    if (!answer) return;
+    this.#draw(answer);
+    this.#age.show();
+    this.#matrices.ariaBusy = "false";
+    if (!answer.is_enabled) this.#advise(signal);
   }
 
   /** This asks all members, so the tables do not wait for it. */
   async #advise(signal) {
     const show = (found) => fill(this.#advice, adviceToEnable(found));
     const fail = () => show({ certificates: [], unchecked: 0, silent: [texts.allMembers] });
-    try {
-      show(await callPatiently("locked_out", {}, signal, fail));
-    } catch (error) {
-      if (failure(error)) fail();
-    }
+    const found = await callPatiently("locked_out", {}, signal, fail);
+    if (found) show(found);
   }
 
   #draw(answer) {

@@ -2,9 +2,9 @@
 
 import { parseKey, showKey } from "../lib/bytes.js";
 import {
-  Component,
   button,
   codeInput,
+  Component,
   emptyState,
   errorBox,
   field,
@@ -12,6 +12,7 @@ import {
   h,
   pageHeading,
   redraw,
+  retryButton,
   warning,
 } from "../lib/dom.js";
 import { mayDiscard } from "../lib/drafts.js";
@@ -30,7 +31,6 @@ export default class V2Page extends Component {
   #message = null;
   /** What `#content` shows, as a text to compare. */
   #shown = "";
-  #stream = new AbortController();
   #status = new LiveStatus();
   #pathInput = codeInput();
   #filter = codeInput({
@@ -80,13 +80,11 @@ export default class V2Page extends Component {
   }
 
   #follow(offset = 0) {
-    this.#stream.abort();
-    this.#stream = new AbortController();
     const fields = { ...session.login, key: this.#path, filter: parseKey(this.#filter.value), offset };
-    const signal = AbortSignal.any([this.signal, this.#stream.signal]);
+    const signal = this.renewSignal();
     follow(
       "v2_node",
-      () => fields,
+      fields,
       (message) => this.#receive(message),
       this.#status,
       signal,
@@ -114,11 +112,11 @@ export default class V2Page extends Component {
   #fail(error) {
     this.#status.show("stopped");
     if (["unavailable", "offline"].includes(error.kind)) return fill(this.#problem, errorBox(error));
-    this.#stream.abort(); // another attempt would fail in the same way
+    this.renewSignal(); // this ends the stream, because another attempt would fail in the same way
     this.#message = null;
     this.#draw();
     fill(this.#bar);
-    const retry = button(texts.retry, () => this.#follow());
+    const retry = retryButton(() => this.#follow());
     if (error.kind === "no_v2")
       return fill(this.#problem, emptyState(texts.isOff, h("p", {}, texts.errors.no_v2), retry));
     if (error.kind !== "denied") return fill(this.#problem, errorBox(error, retry));

@@ -74,14 +74,7 @@ class PrefixWatch extends Component {
       this.#pause();
       fill(this.#problem, prefixError(error, this.signal));
     };
-    follow(
-      "events",
-      () => this.#fields,
-      (message) => this.#receive(message),
-      this.status,
-      signal,
-      onerror,
-    );
+    follow("events", this.#fields, (message) => this.#receive(message), this.status, signal, onerror);
   }
 
   #pause(reason) {
