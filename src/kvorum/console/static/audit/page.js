@@ -2,20 +2,11 @@
 
 import { DataAge } from "../lib/age.js";
 import { fromText, parseKey, showKey, showShortKey } from "../lib/bytes.js";
-import {
-  checkbox,
-  codeInput,
-  Component,
-  emptyState,
-  field,
-  fill,
-  h,
-  pageHeading,
-  table,
-} from "../lib/dom.js";
+import { checkbox, codeInput, Component, emptyState, field, fill, h, pageHeading } from "../lib/dom.js";
 import { callPatiently } from "../lib/live.js";
 import { queryForm } from "../lib/query.js";
-import { callerOf, codeCell, hint, numberCell, numberTitle, problemsOf, refusal } from "../overview/parts.js";
+import { codeCell, numberCell, numberTitle, table, td, tr } from "../lib/table.js";
+import { callerOf, hint, problemsOf, refusal } from "../overview/parts.js";
 import { texts } from "../texts/diagnosis.js";
 
 const LINES = 100;
@@ -76,7 +67,7 @@ function listOf({ lines, members }) {
     texts.result,
     numberTitle(texts.revision),
   ];
-  return table(texts.pages.audit, [...columns, texts.member], h("tbody", {}, lines.map(row)));
+  return table(texts.pages.audit, [...columns, texts.member], lines.map(row));
 }
 
 const shown = (value) => showShortKey(fromText(String(value ?? "")));
@@ -91,16 +82,14 @@ function row(line) {
     more > 0 && texts.andMore(more),
     ...others.map((name) => `${name}=${shown(line[name])}`),
   ];
-  return h(
-    "tr",
-    {},
+  return tr(
     h("td", { class: "moment" }, texts.moment(line.time)),
-    line.address ? codeCell(caller, h("br"), shown(line.address)) : h("td", {}, texts.itself),
-    h("td", {}, shown(line.call)),
+    line.address ? codeCell(caller, h("br"), shown(line.address)) : td(texts.itself),
+    td(shown(line.call)),
     codeCell(subjects.filter(Boolean).map((text) => h("div", {}, text))),
-    h("td", {}, shown(line.error ?? line.result)),
+    td(shown(line.error ?? line.result)),
     numberCell(line.revision ?? ""),
-    h("td", {}, line.logged_by),
+    td(line.logged_by),
   );
 }
 

@@ -2,7 +2,7 @@
 
 import { call, failure, fetchFile, stream } from "../lib/api.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
-import { button, checkbox, codeInput, field, fill, h, openDialog, saveFile } from "../lib/dom.js";
+import { bar, button, checkbox, codeInput, field, fill, h, openDialog, saveFile } from "../lib/dom.js";
 import { revisionIn, revisionInput } from "../lib/query.js";
 import { texts } from "../texts/bulk.js";
 import { texts as fileTexts } from "../texts/key-files.js";
@@ -35,7 +35,7 @@ export function restoreDeletion(prefix, key, revision) {
   };
   const inputs = [
     h("p", {}, texts.aboutDeletion(prefix && showShortKey(prefix))),
-    h("div", { class: "bar" }, field(texts.fromRevision, first), field(texts.toRevision, last)),
+    bar(field(texts.fromRevision, first), field(texts.toRevision, last)),
     checkbox(texts.overwrites, overwrites),
   ];
   restoreDialog("restore", inputs, read);

@@ -2,7 +2,7 @@
 
 import { CallError, stream } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import { checkbox, field, h, select } from "../lib/dom.js";
+import { bar, checkbox, field, h, select } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
 import { texts as fileTexts } from "../texts/key-files.js";
 import { ChangeDialog } from "./dialog.js";
@@ -26,7 +26,7 @@ export function importKeys() {
     name,
     h("p", { class: "hint" }, fileTexts.byHand),
     h("pre", { class: "code" }, fileTexts.example),
-    h("div", { class: "bar" }, field(texts.encoding, encoding), field(texts.leasedKeys, leased)),
+    bar(field(texts.encoding, encoding), field(texts.leasedKeys, leased)),
     checkbox(texts.acceptsPartial, partial),
     checkbox(texts.acceptsEmptyValues, emptyValues),
     checkbox(texts.overwrites, overwrites),

@@ -2,19 +2,9 @@
 
 import { call, CallError, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import {
-  actionsTitle,
-  button,
-  errorBox,
-  field,
-  fill,
-  h,
-  redraw,
-  select,
-  table,
-  warning,
-} from "../lib/dom.js";
+import { button, errorBox, field, fill, h, redraw, select, warning } from "../lib/dom.js";
 import { pager } from "../lib/lists.js";
+import { actionsTitle, codeCell, table, td, tr } from "../lib/table.js";
 import { texts } from "../texts/bulk.js";
 import { diffView } from "../values/diff-view.js";
 import { excerptOf, previewOf } from "../values/preview.js";
@@ -116,7 +106,7 @@ export class Plan {
     const page = { start, count: shown.length, size: PAGE_ROWS, total };
     redraw(
       this.#list,
-      table(texts.pages.keys, [...texts.columns, actionsTitle()], h("tbody", {}, shown.map(drawRow))),
+      table(texts.pages.keys, [...texts.columns, actionsTitle()], shown.map(drawRow)),
       pager(texts.pages.keys, page, (to) => this.#showPage(group, to)),
     );
   }
@@ -145,15 +135,13 @@ function drawRow(row) {
     line.after(details);
     fill(details.firstChild, await comparison(row).catch((error) => errorBox(failure(error))));
   };
-  const details = h("tr", {}, h("td", { colspan: 5 }, texts.loading));
-  const line = h(
-    "tr",
-    {},
-    h("td", { class: "code" }, source && `${showShortKey(source)} → `, showShortKey(key)),
+  const details = tr(h("td", { colspan: 5 }, texts.loading));
+  const line = tr(
+    codeCell(source && `${showShortKey(source)} → `, showShortKey(key)),
     cell(before, before_size, excerpts[0]),
     value === undefined ? cell() : cell(atob(value.slice(0, PREVIEW_CHARACTERS)), sizeOf(value), excerpts[1]),
-    h("td", {}, texts.rowKinds[kind]),
-    h("td", {}, button(texts.compare, compare, { "aria-pressed": "false" })),
+    td(texts.rowKinds[kind]),
+    td(button(texts.compare, compare, { "aria-pressed": "false" })),
   );
   return line;
 }

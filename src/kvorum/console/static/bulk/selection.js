@@ -1,6 +1,6 @@
 // The selected keys and branches of a tree, and the bar with their actions.
 
-import { button, checkbox, fill, h } from "../lib/dom.js";
+import { bar, button, checkbox, fill, h } from "../lib/dom.js";
 import { mayWriteSome } from "../lib/permissions.js";
 import { texts } from "../texts/bulk.js";
 import { copyKeys, deleteKeys, exportKeys, revertKeys } from "./actions.js";
@@ -41,10 +41,7 @@ export class Selection {
     this.isActive = isActive;
     this.toggle.ariaPressed = String(isActive);
     const all = checkbox(this.#prefix ? texts.allBelowPrefix : texts.all, this.#all);
-    fill(
-      this.bar,
-      isActive && [h("div", { class: "bar" }, all, this.#count), h("div", { class: "bar" }, this.#actions)],
-    );
+    fill(this.bar, isActive && [bar(all, this.#count), bar(this.#actions)]);
     this.selectAll(false);
   }
 

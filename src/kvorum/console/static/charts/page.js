@@ -1,7 +1,18 @@
 // The page of charts. All charts have the same time span and the same cursor.
 
 import { showShortKey } from "../lib/bytes.js";
-import { Component, checkbox, errorBox, fill, h, pageHeading, prose, redraw, toggle } from "../lib/dom.js";
+import {
+  bar,
+  checkbox,
+  Component,
+  errorBox,
+  fill,
+  h,
+  pageHeading,
+  prose,
+  redraw,
+  toggle,
+} from "../lib/dom.js";
 import { LiveStatus, follow } from "../lib/live.js";
 import { currentRoute, navigate } from "../lib/router.js";
 import { texts } from "../texts/charts.js";
@@ -29,7 +40,7 @@ export default class ChartsPage extends Component {
   #members = [];
   #hidden = new Set();
   #charts = new Map();
-  #controls = h("div", { class: "bar" });
+  #controls = bar();
   #notes = h("div", { class: "stack" });
   #grid = h("div", { class: "charts" });
 

@@ -1,6 +1,6 @@
 // One chart: a line for each member, and their values at the cursor.
 
-import { fill, h, svg } from "../lib/dom.js";
+import { bar, fill, h, svg } from "../lib/dom.js";
 import { texts } from "../texts/charts.js";
 
 /** The usual time between two points. */
@@ -63,9 +63,7 @@ export class TimeChart extends HTMLElement {
       },
     };
     this.#plot = h("div", { role: "slider", tabindex: 0, "aria-label": title, ...listeners }, this.#drawing);
-    const heading = h(
-      "div",
-      { class: "bar" },
+    const heading = bar(
       h("h3", {}, title),
       h("span", { class: "hint gap one-line" }, explanation),
       this.#when,

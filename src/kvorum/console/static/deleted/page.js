@@ -7,7 +7,6 @@ import { CallError, call, failure, refusals } from "../lib/api.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import {
-  actionsTitle,
   button,
   codeInput,
   Component,
@@ -17,13 +16,13 @@ import {
   fill,
   h,
   pageHeading,
-  table,
   warning,
 } from "../lib/dom.js";
 import { queryForm, Results, revisionIn, revisionInput } from "../lib/query.js";
 import { revisionTime } from "../lib/revision-time.js";
 import { link, navigate } from "../lib/router.js";
 import { mayWrite } from "../lib/permissions.js";
+import { actionsTitle, codeCell, numberCell, table, tr } from "../lib/table.js";
 import { texts } from "../texts/deleted.js";
 import { diffView } from "../values/diff-view.js";
 import { previewOf } from "../values/preview.js";
@@ -140,14 +139,12 @@ class DeletedKeys extends Results {
     );
     const restore =
       hasValue && mayWrite(key) && button(texts.restore, () => this.#restore(key, revision - 1, value, cell));
-    const cell = h("td", { class: "number" }, exists ? existsAgain(key) : restore);
+    const cell = numberCell(exists ? existsAgain(key) : restore);
     const name = link({ page: "keys", key, revision: String(revision - 1) }, {}, showShortKey(key));
     this.#actions.push({ key, cell });
-    return h(
-      "tr",
-      {},
+    return tr(
       h("td", { "data-label": texts.revision }, revision, revisionTime(revision)),
-      h("td", { class: "code" }, name),
+      codeCell(name),
       value,
       cell,
     );

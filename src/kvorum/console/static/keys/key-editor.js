@@ -4,7 +4,7 @@ import { call, failure } from "../lib/api.js";
 import { parseKey, showKey, toText } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { diffView } from "../values/diff-view.js";
-import { button, codeInput, errorBox, field, fill, h, redraw, toggle, warning } from "../lib/dom.js";
+import { bar, button, codeInput, errorBox, field, fill, h, redraw, toggle, warning } from "../lib/dom.js";
 import { draftStore, mayDiscard } from "../lib/drafts.js";
 import { check, languageOf } from "../values/check.js";
 import { isJson } from "../values/json.js";
@@ -53,7 +53,7 @@ class KeyEditor extends HTMLElement {
   #newest = button(texts.editNewest, () => this.#reopen());
   /** The newest key-value that the page knows, or null if the key is deleted. */
   #current;
-  #bar = h("div", { class: "bar" });
+  #bar = bar();
   #verdict = h("p", { class: "bar verdict", "aria-live": "polite" });
   #problem = h("div");
 
@@ -81,9 +81,7 @@ class KeyEditor extends HTMLElement {
       this.#bar,
       this.#area,
       this.#problem,
-      h(
-        "div",
-        { class: "bar" },
+      bar(
         button(texts.review, () => this.#review(), { class: "primary" }),
         button(texts.cancel, async () => (await mayDiscard([this])) && this.#close("")),
         this.#verdict,

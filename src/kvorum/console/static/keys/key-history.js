@@ -1,7 +1,7 @@
 // The versions and deletions of a key (history.py). A chosen version is compared with another one.
 
 import { call, failure } from "../lib/api.js";
-import { button, Component, errorBox, fill, h, retryButton } from "../lib/dom.js";
+import { bar, button, Component, errorBox, fill, h, retryButton } from "../lib/dom.js";
 import { revisionTime } from "../lib/revision-time.js";
 import { throttled } from "../lib/schedule.js";
 import { texts } from "../texts/keys.js";
@@ -27,7 +27,7 @@ export class KeyHistory extends Component {
   #update;
   #list = h("ol");
   #older = button("", () => this.#toggleReading());
-  #footer = h("div", { class: "bar" });
+  #footer = bar();
 
   /** `onRestore` gets the key-value of a version. It is null if the console is read-only. */
   constructor(key, onRestore) {

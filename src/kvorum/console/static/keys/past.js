@@ -4,6 +4,7 @@ import { DataAge } from "../lib/age.js";
 import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import {
+  bar,
   button,
   Component,
   emptyState,
@@ -163,7 +164,7 @@ export class PastKey extends Component {
       this.#heading(differs && mayWrite(this.#key) && button(texts.restore, () => this.#restore(past, now))),
       facts(past),
       value,
-      h("div", { class: "bar" }, h("h3", {}, texts.sinceThen), age),
+      bar(h("h3", {}, texts.sinceThen), age),
       now && differs
         ? diffView(past.value, now.value)
         : h("p", { class: "hint" }, now ? texts.sameNow : texts.deletedNow),

@@ -1,6 +1,6 @@
 // A version of a key: its difference to the current value or to any other version, or its whole value.
 
-import { button, fill, h, redraw, select } from "../lib/dom.js";
+import { bar, button, fill, h, redraw, select } from "../lib/dom.js";
 import { texts } from "../texts/keys.js";
 import { diffView } from "../values/diff-view.js";
 import { ValueView } from "../values/value-view.js";
@@ -12,7 +12,7 @@ export class VersionComparison extends HTMLElement {
   #versions = [];
   /** "current", "nothing", or the key-value of another version. */
   #other = "current";
-  #bar = h("div", { class: "bar" });
+  #bar = bar();
 
   /** `read` returns the key-value for a row of the history, or nothing after an error. */
   constructor(kv, read, onRestore) {

@@ -4,7 +4,7 @@ import { call, failure } from "../lib/api.js";
 import { command } from "../lib/command.js";
 import { confirmWrite } from "../lib/confirm.js";
 import {
-  actionsTitle,
+  bar,
   button,
   codeInput,
   Component,
@@ -15,13 +15,13 @@ import {
   h,
   pageHeading,
   redraw,
-  table,
 } from "../lib/dom.js";
 import { keptElements, pager } from "../lib/lists.js";
 import { LiveStatus } from "../lib/live.js";
 import { isRoot, mayWrite, mayWriteSome } from "../lib/permissions.js";
 import { queryForm } from "../lib/query.js";
 import { link, navigate } from "../lib/router.js";
+import { actionsTitle, table, td, tr } from "../lib/table.js";
 import { texts } from "../texts/leases.js";
 import { countdown, leaseLink, routeToKey, showHead, TimedView } from "./parts.js";
 
@@ -87,18 +87,16 @@ export default class LeasesPage extends Component {
     const first = count
       ? keyLink(keys[0])
       : h("span", { class: "hint" }, texts.hiddenKeys[hidden] ?? texts.noKeys);
-    return h(
-      "tr",
-      {},
-      h("td", {}, leaseLink(id)),
-      h("td", {}, countdown(id)),
+    return tr(
+      td(leaseLink(id)),
+      td(countdown(id)),
       h(
         "td",
         { class: "keys" },
         first,
         count > 1 && [" ", h("span", { class: "hint" }, texts.andMore(count - 1))],
       ),
-      this.#mayWrite && h("td", {}, this.#mayRevoke({ keys, count, hidden }, true) && this.#revokeButton(id)),
+      this.#mayWrite && td(this.#mayRevoke({ keys, count, hidden }, true) && this.#revokeButton(id)),
     );
   }
 
@@ -107,13 +105,7 @@ export default class LeasesPage extends Component {
     const card = h("div", { class: "card stack" });
     const headings = keptElements(([id, mayRevoke]) => {
       const revoke = mayRevoke && this.#revokeButton(id);
-      return h(
-        "div",
-        { class: "bar" },
-        h("h3", {}, `${texts.lease} ${id}`),
-        h("span", { class: "gap" }),
-        revoke,
-      );
+      return bar(h("h3", {}, `${texts.lease} ${id}`), h("span", { class: "gap" }), revoke);
     });
     return ({ leases: [lease] }) => {
       if (!lease) return emptyState(texts.noSuchLease, h("p", {}, texts.whyNoSuchLease));

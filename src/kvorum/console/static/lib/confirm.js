@@ -2,7 +2,7 @@
 
 import { callOnce, failure } from "./api.js";
 import { showShortKey } from "./bytes.js";
-import { button, errorBox, fill, firstClickButton, h } from "./dom.js";
+import { bar, button, errorBox, fill, firstClickButton, h } from "./dom.js";
 import { findOutcome } from "./outcome.js";
 import { texts } from "../texts/common.js";
 
@@ -71,7 +71,7 @@ export function confirmWrite(
     fields.key !== undefined && h("p", { class: "code" }, showShortKey(fields.key, 600)),
     content,
     problem,
-    h("div", { class: "bar" }, h("span", { class: "gap" }), cancel, agree),
+    bar(h("span", { class: "gap" }), cancel, agree),
   );
   document.body.append(dialog);
   dialog.showModal();

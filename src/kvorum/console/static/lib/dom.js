@@ -72,6 +72,11 @@ export function redraw(element, ...children) {
   if (focused) element.querySelector(`[name="${CSS.escape(focused)}"]`)?.focus();
 }
 
+/** Return a line of items that wraps if it is too long. */
+export function bar(...items) {
+  return h("div", { class: "bar" }, ...items);
+}
+
 export function field(label, control) {
   return h("label", { class: "field" }, h("span", {}, label), control);
 }
@@ -104,18 +109,6 @@ export function pageHeading(title, sentence, status, ...controls) {
   return h("div", { class: "bar page-heading" }, words, ...controls);
 }
 
-/** Return a table that scrolls sideways on a phone. A column is a title or a `th`. `body` is a `tbody`. */
-export function table(name, columns, body) {
-  const titles = columns.map((column) => (column instanceof Node ? column : h("th", {}, column)));
-  const content = h("table", {}, h("thead", {}, h("tr", {}, titles)), body);
-  return h("div", { class: "table", tabindex: 0, role: "group", "aria-label": name }, content);
-}
-
-/** Return the title of a column of buttons. Only a screen reader shows it. */
-export function actionsTitle() {
-  return h("th", {}, h("span", { class: "only-spoken" }, texts.rowActions));
-}
-
 /** Return an entry of a `dl`. */
 export function fact(name, value) {
   return h("div", {}, h("dt", {}, name), h("dd", {}, value));
@@ -130,11 +123,7 @@ export function openDialog(title, content, buttons, attributes = {}) {
     dialog.remove();
     resolve(dialog.returnValue);
   };
-  const parts = [
-    h("h2", {}, title),
-    content,
-    h("div", { class: "bar" }, h("span", { class: "gap" }), buttons),
-  ];
+  const parts = [h("h2", {}, title), content, bar(h("span", { class: "gap" }), buttons)];
   const dialog = h("dialog", { "aria-label": title, onclose, ...attributes }, ...parts);
   document.body.append(dialog);
   dialog.showModal();

@@ -3,11 +3,12 @@
 import { countdown, leaseLink, routeToKey, showHead, TimedView } from "../leases/parts.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import { command } from "../lib/command.js";
-import { codeInput, Component, emptyState, field, fill, h, pageHeading, table } from "../lib/dom.js";
+import { bar, codeInput, Component, emptyState, field, fill, h, pageHeading } from "../lib/dom.js";
 import { keptElements } from "../lib/lists.js";
 import { LiveStatus } from "../lib/live.js";
 import { queryForm } from "../lib/query.js";
 import { link } from "../lib/router.js";
+import { codeCell, table, td, tr } from "../lib/table.js";
 import { texts } from "../texts/locks.js";
 import { isSecret } from "../values/objects.js";
 import { previewOf } from "../values/preview.js";
@@ -72,31 +73,22 @@ function card({ name, count, places, hidden }, holder) {
   return h(
     "section",
     { class: "card stack" },
-    h(
-      "div",
-      { class: "bar" },
+    bar(
       title,
       h("span", { class: "badge" }, texts.kinds[kind]),
       h("span", { class: "hint" }, texts.waiting(count - 1)),
     ),
-    table(showShortKey(name), columns, h("tbody", {}, rows)),
+    table(showShortKey(name), columns, rows),
     count > places.length && h("p", { class: "hint" }, texts.andMore(count - places.length)),
   );
 }
 
 function row({ key, value, since, lease }, at, kind, user) {
-  return h(
-    "tr",
-    {},
-    h(
-      "td",
-      {},
-      h("span", { class: at ? "badge" : "badge leader" }, at ? texts.waiter(at) : texts.first[kind]),
-      user,
-    ),
-    h("td", {}, lease ? leaseLink(lease) : h("span", { class: "badge warning" }, texts.noLease)),
-    h("td", {}, lease ? countdown(lease) : texts.never),
-    h("td", {}, link(routeToKey(key), { class: "id", title: texts.showKey }, texts.revisionNumber(since))),
-    h("td", { class: "code" }, isSecret(value.head) ? previewOf(value.head, value.size) : showHead(value)),
+  return tr(
+    td(h("span", { class: at ? "badge" : "badge leader" }, at ? texts.waiter(at) : texts.first[kind]), user),
+    td(lease ? leaseLink(lease) : h("span", { class: "badge warning" }, texts.noLease)),
+    td(lease ? countdown(lease) : texts.never),
+    td(link(routeToKey(key), { class: "id", title: texts.showKey }, texts.revisionNumber(since))),
+    codeCell(isSecret(value.head) ? previewOf(value.head, value.size) : showHead(value)),
   );
 }

@@ -1,7 +1,7 @@
 // The card of one member.
 
 import { fromText, showKey } from "../lib/bytes.js";
-import { button, codeInput, copyButton, field, fill, h, prose } from "../lib/dom.js";
+import { bar, button, codeInput, copyButton, field, fill, h, prose } from "../lib/dom.js";
 import { keptElements } from "../lib/lists.js";
 import { texts } from "../texts/members.js";
 import * as actions from "./actions.js";
@@ -67,9 +67,7 @@ function healthOf(member, { members, alarms, voters, leader }) {
 }
 
 function heading([name, role, health]) {
-  return h(
-    "div",
-    { class: "bar" },
+  return bar(
     h("h3", { class: "gap" }, name),
     role && h("span", { class: `badge ${role}` }, texts.roles[role]),
     h("span", { class: health === "good" ? "badge" : `badge ${health}` }, texts.health[health]),

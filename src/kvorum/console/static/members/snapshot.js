@@ -44,17 +44,17 @@ export async function downloadSnapshot({ members, leader }, pageSignal) {
 
 /** Download the file, and show the progress or the error in `state`. Returns a text, or the error. */
 async function save({ id, status }, isStale, state, signal) {
-  const bar = h("progress", { max: status.size, "aria-label": texts.snapshot });
+  const progress = h("progress", { max: status.size, "aria-label": texts.snapshot });
   const amount = h("p", { class: "hint" }, texts.waiting);
-  const onprogress = (size) => ([bar.value, amount.textContent] = [size, texts.received(size)]);
+  const onprogress = (size) => ([progress.value, amount.textContent] = [size, texts.received(size)]);
   const name = `snapshot-${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}${isStale ? "-stale" : ""}.db`;
-  fill(state, bar, amount);
+  fill(state, progress, amount);
   try {
     const file = await fetchFile("snapshot", { id, allow_stale: isStale }, onprogress, signal);
     saveFile(file, name);
     return texts.snapshotSaved(name, file.size) + (isStale ? ` ${texts.ownCopySaved}` : "");
   } catch (error) {
-    if (failure(error)) fill(state, bar.value ? warning(texts.snapshotBroken) : errorBox(error));
+    if (failure(error)) fill(state, progress.value ? warning(texts.snapshotBroken) : errorBox(error));
     return failure(error);
   }
 }

@@ -1,6 +1,6 @@
 // The first page: the doctor's findings, the members, the space and the busiest clients (doctor.py).
 
-import { Component, copyButton, errorBox, fill, h, pageHeading, prose, redraw } from "../lib/dom.js";
+import { bar, Component, copyButton, errorBox, fill, h, pageHeading, prose, redraw } from "../lib/dom.js";
 import { LiveStatus, repeat } from "../lib/live.js";
 import { isRoot } from "../lib/permissions.js";
 import { link } from "../lib/router.js";
@@ -23,9 +23,7 @@ export default class OverviewPage extends Component {
 
   start() {
     const clientsStatus = new LiveStatus();
-    const busiest = h(
-      "div",
-      { class: "bar" },
+    const busiest = bar(
       h("h3", { class: "gap" }, texts.busiest),
       clientsStatus,
       isRoot() && link({ page: "clients" }, {}, texts.allClients),
@@ -112,8 +110,7 @@ function symptom({ summary, evidence }) {
 
 function finding({ level, summary, evidence, advice, commands, symptoms = [] }) {
   const isUrgent = level === "action";
-  const command = (text) =>
-    h("div", { class: "bar" }, h("code", { class: "code" }, text), copyButton(texts.copy, text));
+  const command = (text) => bar(h("code", { class: "code" }, text), copyButton(texts.copy, text));
   return h(
     "section",
     { class: isUrgent ? "notice bad" : "notice" },
@@ -131,9 +128,7 @@ function member({ name, role, state }, report) {
   const isInDoubt = state === "up" && role === "follower" && (needsAction || !report.leader);
   const absence = [state === "unreachable" ? "unknown" : "silent", texts.memberStates[state]];
   const [kind, text] = state === "up" ? [role, texts.roles[role]] : absence;
-  return h(
-    "div",
-    { class: "bar" },
+  return bar(
     h("span", { class: "gap name" }, name),
     !isInDoubt && h("span", { class: `badge ${kind}` }, text),
     needsAction && h("span", { class: "badge bad" }, texts.needsAction),

@@ -1,7 +1,8 @@
 // What the overview shares with the pages of clients, slow requests and the audit log.
 
 import { showShortKey } from "../lib/bytes.js";
-import { errorBox, h, prose, table } from "../lib/dom.js";
+import { errorBox, h, prose } from "../lib/dom.js";
+import { codeCell, numberCell, numberTitle, table, td, tr } from "../lib/table.js";
 import { texts } from "../texts/diagnosis.js";
 
 export const REFRESH_MS = 3000;
@@ -28,20 +29,14 @@ export function problemsOf(members) {
     .map(({ name, member, problem }) => hint(texts.notAnswered(name ?? member, problem)));
 }
 
-export const numberTitle = (title) => h("th", { class: "number" }, title);
-export const numberCell = (text) => h("td", { class: "number" }, text);
-export const codeCell = (...content) => h("td", { class: "code" }, ...content);
-
 /** Return the table of the rows of the call `top`. Members with `problems` may have further clients. */
 export function loadTable(rows, problems) {
   if (!rows.length) return !problems.length && hint(texts.noClients);
   const line = (row) =>
-    h(
-      "tr",
-      {},
+    tr(
       codeCell(row.is_others ? texts.others : callerOf(row)),
       codeCell(showShortKey(row.address)),
-      h("td", {}, showShortKey(row.method)),
+      td(showShortKey(row.method)),
       codeCell(showShortKey(row.prefix)),
       [row.requests, row.refused].map((rate) => numberCell(texts.rate(rate, rate && row.is_estimate))),
       [row.received_bytes, row.sent_bytes].map((rate) => numberCell(texts.bytes(Math.round(rate)))),
@@ -49,5 +44,5 @@ export function loadTable(rows, problems) {
     );
   const titles = [texts.client, texts.address, texts.method, texts.prefix];
   const columns = [...titles, ...Object.values(texts.rates).map(numberTitle)];
-  return table(texts.pages.clients, columns, h("tbody", {}, rows.map(line)));
+  return table(texts.pages.clients, columns, rows.map(line));
 }

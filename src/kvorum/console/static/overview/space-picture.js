@@ -3,7 +3,7 @@
 import { DataAge } from "../lib/age.js";
 import { failure, stream } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import { button, Component, errorBox, fill, h } from "../lib/dom.js";
+import { bar, button, Component, errorBox, fill, h } from "../lib/dom.js";
 import { link } from "../lib/router.js";
 import { texts } from "../texts/diagnosis.js";
 import { hint } from "./parts.js";
@@ -28,7 +28,7 @@ export class SpacePicture extends Component {
     this.className = "card stack";
     fill(
       this,
-      h("div", { class: "bar" }, h("h3", { class: "gap" }, texts.space), this.#age, this.#button),
+      bar(h("h3", { class: "gap" }, texts.space), this.#age, this.#button),
       this.#problem,
       this.#content,
     );
@@ -52,9 +52,9 @@ export class SpacePicture extends Component {
     this.#button.disabled = true;
     try {
       for await (const { progress, ...space } of stream("space", { fresh }, this.signal)) {
-        const bar = progress && { value: progress.done, max: progress.total, "aria-label": texts.progress };
-        fill(this.#problem, bar && h("progress", bar));
-        if (bar) continue;
+        const share = progress && { value: progress.done, max: progress.total, "aria-label": texts.progress };
+        fill(this.#problem, share && h("progress", share));
+        if (share) continue;
         fill(this.#content, picture(space));
         this.#isEmpty = !sizeOf(space.total);
         this.#age.show(began - 1000 * space.age_seconds);
@@ -121,9 +121,7 @@ function row(usage, whole) {
 
 function ranking(title, usages, figure) {
   const line = (usage) =>
-    h(
-      "div",
-      { class: "bar" },
+    bar(
       link({ page: "keys", prefix: "", key: usage.key }, { class: "gap code" }, showShortKey(usage.key, 60)),
       h("span", { class: "number" }, figure(usage)),
     );

@@ -1,6 +1,6 @@
 // The picture of a recording with its controls. It is the same for real members and for the simulator.
 
-import { Component, button, checkbox, fill, h, svg } from "../lib/dom.js";
+import { bar, button, checkbox, Component, fill, h, svg } from "../lib/dom.js";
 import { texts } from "../texts/raft.js";
 import { logLegend, logRows } from "./logs.js";
 import { NoteList } from "./notes.js";
@@ -93,9 +93,7 @@ export class RaftPicture extends Component {
         },
       );
     const onchange = ({ target }) => (player.showsHeartbeats = target.checked);
-    return h(
-      "div",
-      { class: "bar" },
+    return bar(
       h(
         "div",
         { class: "buttons" },

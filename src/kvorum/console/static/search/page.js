@@ -19,11 +19,11 @@ import {
   h,
   pageHeading,
   select,
-  table,
   warning,
 } from "../lib/dom.js";
 import { KeptResults, queryForm, Results } from "../lib/query.js";
 import { link } from "../lib/router.js";
+import { table, td } from "../lib/table.js";
 import { texts } from "../texts/search.js";
 import { encryption, kubernetesTitle } from "../values/kubernetes.js";
 import { Disclosure, isSecret, objectOf, titleOf } from "../values/objects.js";
@@ -124,7 +124,7 @@ class SearchHits extends Results {
     const { key, in_key } = hit;
     const name = link({ page: "keys", key }, {}, in_key ? marked(in_key, showKeyPart) : showShortKey(key));
     const value = this.#question.within !== "keys" && h("td", { class: "hint" }, valueNodes(hit));
-    return h("tr", { class: "code" }, h("td", {}, name), value);
+    return h("tr", { class: "code" }, td(name), value);
   }
 }
 

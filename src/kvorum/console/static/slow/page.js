@@ -1,18 +1,10 @@
 // Recent slow requests by caller and method. A group opens to show the time of each step (slow.py).
 
 import { fromText, showShortKey } from "../lib/bytes.js";
-import { button, Component, emptyState, fill, h, pageHeading, redraw, table } from "../lib/dom.js";
+import { button, Component, emptyState, fill, h, pageHeading, redraw } from "../lib/dom.js";
 import { LiveStatus, repeat } from "../lib/live.js";
-import {
-  callerOf,
-  codeCell,
-  hint,
-  numberCell,
-  numberTitle,
-  problemsOf,
-  REFRESH_MS,
-  refusal,
-} from "../overview/parts.js";
+import { codeCell, numberCell, numberTitle, table, td, tr } from "../lib/table.js";
+import { callerOf, hint, problemsOf, REFRESH_MS, refusal } from "../overview/parts.js";
 import { texts } from "../texts/diagnosis.js";
 
 const SHOWN_GROUPS = 100;
@@ -48,7 +40,7 @@ export default class SlowPage extends Component {
     redraw(
       this.#content,
       groups.length
-        ? table(texts.pages.slow, columns, h("tbody", {}, rows))
+        ? table(texts.pages.slow, columns, rows)
         : members.some(({ problem }) => !problem) && emptyState(texts.noSlow),
       groups.length > SHOWN_GROUPS && hint(texts.andMore(groups.length - SHOWN_GROUPS)),
       problemsOf(members),
@@ -65,21 +57,22 @@ export default class SlowPage extends Component {
     };
     const caller = callerOf({ user: fromText(user), certificate: fromText(certificate) });
     const requests = positions.map((at) => answer.requests[at]);
-    const opener = button(texts.requestCount(requests.length), toggle, { name, "aria-expanded": `${isOpen}` });
-    const summary = h(
-      "tr",
-      {},
-      h("td", {}, opener),
+    const opener = button(texts.requestCount(requests.length), toggle, {
+      name,
+      "aria-expanded": `${isOpen}`,
+    });
+    const summary = tr(
+      td(opener),
       codeCell(caller),
       codeCell(host),
-      h("td", {}, method),
+      td(method),
       [group.seconds, group.longest_seconds].map((seconds) => numberCell(texts.milliseconds(seconds))),
-      h("td", {}, texts.steps[group.cause]),
+      td(texts.steps[group.cause]),
       h("td", { class: "one-line" }, texts.moment(requests[0].time_ms)),
     );
     if (!isOpen) return [summary];
     const list = listOf(texts.requestsOf(caller, host, method), requests);
-    return [summary, h("tr", {}, h("td", { class: "requests", colspan: GROUP_COLUMNS }, list))];
+    return [summary, tr(h("td", { class: "requests", colspan: GROUP_COLUMNS }, list))];
   }
 }
 
@@ -91,7 +84,7 @@ function listOf(name, requests) {
   ];
   const more = requests.length - SHOWN_REQUESTS;
   return [
-    table(name, columns, h("tbody", {}, requests.slice(0, SHOWN_REQUESTS).map(line))),
+    table(name, columns, requests.slice(0, SHOWN_REQUESTS).map(line)),
     more > 0 && hint(texts.andMore(more)),
   ];
 }
@@ -103,15 +96,13 @@ function line(request) {
       { class: name === request.cause ? "number cause" : "number" },
       texts.milliseconds(request.steps[name]),
     );
-  return h(
-    "tr",
-    {},
+  return tr(
     h("td", { class: "moment" }, texts.moment(request.time_ms)),
-    h("td", {}, request.member),
+    td(request.member),
     h("td", { class: "code one-line" }, request.address),
     codeCell(showShortKey(request.key, 80)),
     numberCell(texts.milliseconds(request.seconds)),
     Object.keys(texts.steps).map(step),
-    h("td", {}, request.result),
+    td(request.result),
   );
 }

@@ -3,6 +3,7 @@
 import { call, failure } from "../lib/api.js";
 import { confirmWrite } from "../lib/confirm.js";
 import {
+  bar,
   button,
   Component,
   copyButton,
@@ -107,7 +108,7 @@ export default class TransactionPage extends Component {
       this.#draft.language = language;
       this.#drawCode(answer);
     };
-    const bar = [
+    const heading = [
       h("h3", {}, texts.code),
       toggle(texts.language, texts.languages, Object.keys(texts.languages), this.#draft.language, choose),
       h("span", { class: "gap" }),
@@ -121,7 +122,7 @@ export default class TransactionPage extends Component {
           )
         : codeView(answer, code);
     this.#codePane.inert = false;
-    redraw(this.#codePane, h("div", { class: "bar" }, bar), content);
+    redraw(this.#codePane, bar(heading), content);
   }
 }
 

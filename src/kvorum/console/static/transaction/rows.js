@@ -1,7 +1,7 @@
 // The rows of the builder. `fields` is a row as transaction.py reads it.
 
 import { parseKey } from "../lib/bytes.js";
-import { button, codeInput, field, fill, h, select } from "../lib/dom.js";
+import { bar, button, codeInput, field, fill, h, select } from "../lib/dom.js";
 import { texts } from "../texts/transaction.js";
 import { ValueInput } from "../values/value-input.js";
 
@@ -99,7 +99,7 @@ export class TransactionBlock extends HTMLElement {
     Object.assign(this, { name, role: "group", ariaLabel: title, className: "card stack" });
     this.#add = button(add, () => this.addRow().querySelector("select").focus());
     const heading = [h("h3", {}, title), h("span", { class: "hint gap" }, hint), this.#add];
-    fill(this, h("div", { class: "bar" }, heading), this.#list);
+    fill(this, bar(heading), this.#list);
   }
 
   get fields() {

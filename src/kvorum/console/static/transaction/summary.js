@@ -1,8 +1,9 @@
 // A transaction in words: before it runs, and with its results.
 
 import { showShortKey } from "../lib/bytes.js";
-import { h, table, warning } from "../lib/dom.js";
+import { bar, h, warning } from "../lib/dom.js";
 import { link } from "../lib/router.js";
+import { codeCell, table, td, tr } from "../lib/table.js";
 import { texts } from "../texts/transaction.js";
 import { previewOf } from "../values/preview.js";
 
@@ -36,7 +37,7 @@ export function resultView(fields, { succeeded, revision, results }) {
   return h(
     "section",
     { class: "card stack result", tabindex: -1, "aria-label": texts.result },
-    h("div", { class: "bar" }, heading),
+    bar(heading),
     results.flatMap((result, at) => stepResult(steps[at], result)),
   );
 }
@@ -48,17 +49,14 @@ function stepResult(step, { rows, count, deleted }) {
       ? texts.deleted(deleted)
       : texts.written;
   const row = ({ key, preview, size, mod_revision }) =>
-    h(
-      "tr",
-      {},
-      h("td", { class: "code" }, link({ page: "keys", key }, {}, showShortKey(key))),
-      h("td", { class: "code" }, previewOf(preview, size), preview.length < size && "…"),
-      h("td", {}, mod_revision),
+    tr(
+      codeCell(link({ page: "keys", key }, {}, showShortKey(key))),
+      codeCell(previewOf(preview, size), preview.length < size && "…"),
+      td(mod_revision),
     );
   return [
     h("p", {}, sentence(step), h("span", { class: "badge" }, outcome)),
-    rows?.length > 0 &&
-      table(outcome, [texts.key, texts.value, texts.revision], h("tbody", {}, rows.map(row))),
+    rows?.length > 0 && table(outcome, [texts.key, texts.value, texts.revision], rows.map(row)),
   ];
 }
 

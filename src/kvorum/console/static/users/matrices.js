@@ -1,6 +1,7 @@
 // The two matrices. Both have a column for each role. `run` shows a dialog, or is false without the right to do so.
 
-import { actionsTitle, button, h, table } from "../lib/dom.js";
+import { button, h } from "../lib/dom.js";
+import { actionsTitle, table, td, tr } from "../lib/table.js";
 import { texts } from "../texts/users.js";
 import {
   changePassword,
@@ -27,9 +28,7 @@ export function userMatrix({ users, roles, is_enabled }, run) {
         class: dialog === deleteUser && "danger",
         name: `${label} ${user}`,
       });
-    return h(
-      "tr",
-      {},
+    return tr(
       h(
         "th",
         { scope: "row" },
@@ -60,15 +59,15 @@ export function rangeMatrix({ ranges, roles }, run) {
       const change = run && role !== ROOT && (() => run(changePermission, { role, range }));
       return cell(access !== "none" && texts.accesses[access], label, [number, role], change);
     };
-    return h("tr", {}, h("th", { scope: "row" }, title), roles.map(mark));
+    return tr(h("th", { scope: "row" }, title), roles.map(mark));
   };
   const columns = [texts.keys, ...roles.map(roleTitle)];
   return matrix(texts.rangeMatrix, columns, ranges.map(row), texts.noRanges, run && deletions(roles, run));
 }
 
 function matrix(name, columns, rows, ifEmpty, lastRow) {
-  const empty = !rows.length && h("tr", {}, h("td", { class: "hint", colspan: columns.length }, ifEmpty));
-  return table(name, columns, h("tbody", {}, rows, empty, lastRow));
+  const empty = !rows.length && tr(h("td", { class: "hint", colspan: columns.length }, ifEmpty));
+  return table(name, columns, [...rows, empty, lastRow]);
 }
 
 function roleTitle(role) {
@@ -85,7 +84,7 @@ function deletions(roles, run) {
   return h(
     "tr",
     { class: "deletions" },
-    h("td"),
+    td(),
     roles.map((role) => h("td", { class: "role" }, remove(role))),
   );
 }

@@ -3,7 +3,18 @@
 import { DataAge } from "../lib/age.js";
 import { failure, offerLogin } from "../lib/api.js";
 import { fromText, parseKey } from "../lib/bytes.js";
-import { button, codeInput, Component, errorBox, field, fill, h, pageHeading, redraw } from "../lib/dom.js";
+import {
+  bar,
+  button,
+  codeInput,
+  Component,
+  errorBox,
+  field,
+  fill,
+  h,
+  pageHeading,
+  redraw,
+} from "../lib/dom.js";
 import { pager } from "../lib/lists.js";
 import { callPatiently } from "../lib/live.js";
 import { about } from "../lib/permissions.js";
@@ -121,10 +132,5 @@ export default class UsersPage extends Component {
 }
 
 function section(title, buttons, ...content) {
-  return h(
-    "section",
-    { class: "stack" },
-    h("div", { class: "bar" }, h("h3", {}, title), h("div", { class: "bar" }, buttons)),
-    ...content,
-  );
+  return h("section", { class: "stack" }, bar(h("h3", {}, title), bar(buttons)), ...content);
 }

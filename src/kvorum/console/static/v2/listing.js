@@ -1,9 +1,10 @@
 // The entries of a directory, and the facts of a node.
 
 import { fromText, showShortKey } from "../lib/bytes.js";
-import { emptyState, fact, h, table, warning } from "../lib/dom.js";
+import { emptyState, fact, h, warning } from "../lib/dom.js";
 import { pager } from "../lib/lists.js";
 import { link } from "../lib/router.js";
+import { codeCell, numberCell, numberTitle, table, tr } from "../lib/table.js";
 import { texts } from "../texts/v2.js";
 import { previewOf } from "../values/preview.js";
 
@@ -67,17 +68,13 @@ export function listing(path, message, isFiltered, onpage) {
       cut,
       emptyState(isFiltered ? texts.noMatch : texts.emptyDirectory, h("p", {}, texts.hiddenNames)),
     ];
-  const numbers = [texts.ttl, texts.modified].map((title) => h("th", { class: "number" }, title));
-  const body = h(
-    "tbody",
-    {},
-    rows.map((entry) => row(directoryPath(path), entry, expiringDirectory(path, message))),
-  );
+  const numbers = [texts.ttl, texts.modified].map(numberTitle);
+  const lines = rows.map((entry) => row(directoryPath(path), entry, expiringDirectory(path, message)));
   const part = { start: offset, count: rows.length, size: page_rows, total: count };
   return [
     cut,
     pager(texts.entries, part, onpage),
-    table(texts.entries, [texts.name, texts.value, ...numbers], body),
+    table(texts.entries, [texts.name, texts.value, ...numbers], lines),
   ];
 }
 
@@ -85,13 +82,11 @@ function row(directory, entry, expiring) {
   const slash = entry.is_directory ? "/" : "";
   const [path, text] = [directory + entry.name + slash, showShortKey(entry.name, 80) + slash];
   const ttl = endsFirst(expiring, entry) ? [countdown(expiring), texts.withDirectory] : countdown(entry);
-  return h(
-    "tr",
-    {},
-    h("td", { class: "code" }, link({ path }, { name: text }, text)),
+  return tr(
+    codeCell(link({ path }, { name: text }, text)),
     h("td", { class: "code hint one-line" }, previewOf(entry.value, entry.size)),
-    h("td", { class: "number" }, ttl),
-    h("td", { class: "number" }, entry.modified),
+    numberCell(ttl),
+    numberCell(entry.modified),
   );
 }
 

@@ -3,7 +3,7 @@
 import { stream } from "../lib/api.js";
 import { parseKey, showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
-import { button, checkbox, codeInput, field, fill, h, warning } from "../lib/dom.js";
+import { bar, button, checkbox, codeInput, field, fill, h, warning } from "../lib/dom.js";
 import { mayDiscard } from "../lib/drafts.js";
 import { navigate } from "../lib/router.js";
 import { texts } from "../texts/v2.js";
@@ -50,9 +50,7 @@ export class NodeEditor extends HTMLElement {
       ],
       field(texts.ttlInput, this.#ttl),
       this.#problem,
-      h(
-        "div",
-        { class: "bar" },
+      bar(
         h("button", { class: "primary" }, texts.review),
         button(texts.cancel, async () => (await mayDiscard([this])) && this.#onclose()),
       ),

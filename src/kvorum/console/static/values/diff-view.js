@@ -3,7 +3,7 @@
 import { revealHidden, toHex, toText } from "../lib/bytes.js";
 import { plain } from "./colours.js";
 import { diffLines } from "./diff.js";
-import { button, fill, h, redraw } from "../lib/dom.js";
+import { bar, button, fill, h, redraw } from "../lib/dom.js";
 import { indentJson, isJson } from "./json.js";
 import { encryption } from "./kubernetes.js";
 import { Disclosure, objectOf } from "./objects.js";
@@ -27,10 +27,10 @@ export function diffView(before, after) {
   const objects = values.map((value) => (value === null ? null : (objectOf(value) ?? undefined)));
   const lines = () => linesView(comparable(values, objects, disclosure));
   const buttons = () => disclosure.buttons(values, objects.includes(undefined) ? [] : objects, draw);
-  const [view, bar] = [h("div", { class: "object-diff" }), h("div", { class: "bar" })];
+  const [view, controls] = [h("div", { class: "object-diff" }), bar()];
   const draw = () => {
-    redraw(bar, buttons());
-    return fill(view, lines(), bar);
+    redraw(controls, buttons());
+    return fill(view, lines(), controls);
   };
   const [first, second] = objects.map((object) => object && disclosure.yaml(object, objects[0]));
   disclosure.showsManaged = Boolean(first) && first === second; // nothing else has changed

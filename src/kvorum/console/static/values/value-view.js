@@ -1,7 +1,7 @@
 // Shows a value.
 
 import { hexDump, revealHidden, toArray, toText } from "../lib/bytes.js";
-import { button, copyButton, fill, h, redraw, saveFile, toggle } from "../lib/dom.js";
+import { bar, button, copyButton, fill, h, redraw, saveFile, toggle } from "../lib/dom.js";
 import { coloured, plain } from "./colours.js";
 import { indentJson, isJson } from "./json.js";
 import { encryption } from "./kubernetes.js";
@@ -19,7 +19,7 @@ export class ValueView extends HTMLElement {
   #chosen = null;
   #isWhole = false;
   #disclosure = new Disclosure();
-  #bar = h("div", { class: "bar" });
+  #bar = bar();
   #content = h("pre", { class: "value", tabindex: 0, role: "group", "aria-label": texts.value });
 
   constructor(fileName) {
@@ -72,7 +72,7 @@ export class ValueView extends HTMLElement {
       text === null ? copyButton(texts.copyBase64, btoa(this.#value)) : copyButton(texts.copy, text);
     const save = () => saveFile(toArray(this.#value), this.#fileName);
     const download = button(texts.download, save, { class: "quiet", name: "download" });
-    return h("div", { class: "bar" }, yaml && copyButton(texts.copyYaml, yaml, "copy-yaml"), copy, download);
+    return bar(yaml && copyButton(texts.copyYaml, yaml, "copy-yaml"), copy, download);
   }
 }
 

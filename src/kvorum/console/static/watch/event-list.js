@@ -12,9 +12,9 @@ import {
   h,
   openDialog,
   select,
-  table,
 } from "../lib/dom.js";
 import { link } from "../lib/router.js";
+import { codeCell, table, td, tr } from "../lib/table.js";
 import { texts } from "../texts/watch.js";
 import { diffView } from "../values/diff-view.js";
 import { previewOf } from "../values/preview.js";
@@ -97,16 +97,10 @@ export class EventList extends Component {
     const { key, kind, revision, preview, size } = event;
     const [name, value] = [showShortKey(key), previewOf(preview, size)];
     const route = { page: "keys", key, revision: kind === "deleted" ? String(revision - 1) : "" };
-    const row = h(
-      "tr",
-      {},
-      h(
-        "td",
-        {},
-        button(revision, () => showChange(event, this.signal), { "aria-haspopup": "dialog" }),
-      ),
-      h("td", {}, h("span", { class: BADGES[kind] }, texts.kinds[kind])),
-      h("td", { class: "code" }, link(route, {}, name)),
+    const row = tr(
+      td(button(revision, () => showChange(event, this.signal), { "aria-haspopup": "dialog" })),
+      td(h("span", { class: BADGES[kind] }, texts.kinds[kind])),
+      codeCell(link(route, {}, name)),
       h("td", { class: "code hint one-line" }, value),
       h("td", { class: "hint moment" }, time),
     );
