@@ -5,7 +5,6 @@ import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import { bar, button, checkbox, codeInput, field, fill, h, openDialog, saveFile } from "../lib/dom.js";
 import { revisionIn, revisionInput } from "../lib/query.js";
 import { texts } from "../texts/bulk.js";
-import { texts as fileTexts } from "../texts/key-files.js";
 import { recordedDeletion } from "./deletions.js";
 import { ChangeDialog, problemBox, restoreDialog } from "./dialog.js";
 
@@ -87,9 +86,9 @@ export async function exportKeys(selected, revision) {
     revision ||= (await call("export_revision", { selected }, closed)).revision;
     const file = await fetchFile("export", { selected, revision }, (bytes) => fill(size, texts.bytes(bytes)), closed);
     const [, count] = /"count":(\d+)}\n$/.exec(await file.slice(-40).text());
-    saveFile(file, fileTexts.exportName(revision));
+    saveFile(file, texts.exportName(revision));
     const result = h("p", { role: "alert" }, texts.exported(Number(count), revision, file.size));
-    fill(content, result, h("p", { class: "hint" }, fileTexts.aboutFormat));
+    fill(content, result, h("p", { class: "hint" }, texts.aboutFormat));
   } catch (error) {
     if (failure(error))
       fill(content, problemBox(error.kind === "offline" ? { kind: "cut", message: error.message } : error));

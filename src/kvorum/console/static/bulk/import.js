@@ -4,7 +4,6 @@ import { CallError, stream } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { bar, checkbox, field, h, select } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
-import { texts as fileTexts } from "../texts/key-files.js";
 import { ChangeDialog } from "./dialog.js";
 
 const PIECE_BYTES = 4 * 1024 * 1024;
@@ -24,8 +23,8 @@ export function importKeys() {
   const inputs = [
     field(texts.file, h("input", { type: "file", onchange })),
     name,
-    h("p", { class: "hint" }, fileTexts.byHand),
-    h("pre", { class: "code" }, fileTexts.example),
+    h("p", { class: "hint" }, texts.byHand),
+    h("pre", { class: "code" }, texts.example),
     bar(field(texts.encoding, encoding), field(texts.leasedKeys, leased)),
     checkbox(texts.acceptsPartial, partial),
     checkbox(texts.acceptsEmptyValues, emptyValues),

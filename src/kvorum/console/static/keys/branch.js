@@ -47,7 +47,7 @@ export class Branch {
   #more = endItem(texts.showMore, () => this.#showMore());
   #earlier = endItem(texts.showEarlier, () => this.#showEarlier());
   #first = endItem(texts.showFirst, () => this.#showFrom(""), "row more manual");
-  list = h("ul", {}, h("li", { class: "loading" }, texts.loading));
+  list = h("ul", { class: "unmarked" }, h("li", { class: "loading" }, texts.loading));
   /** Whether the branch needs another listing. */
   isStale = false;
   /** A listing before this revision may lack changes that the stream has not reported. */

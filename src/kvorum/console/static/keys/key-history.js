@@ -25,7 +25,7 @@ export class KeyHistory extends Component {
   #reading = null;
   #error = null;
   #update;
-  #list = h("ol");
+  #list = h("ol", { class: "unmarked" });
   #older = button("", () => this.#toggleReading());
   #footer = bar();
 

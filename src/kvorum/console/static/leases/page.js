@@ -156,5 +156,5 @@ function keyList({ keys, count, hidden }, show) {
   if (hidden) return h("p", { class: "notice" }, texts.hiddenKeys[hidden]);
   const items = keys.map((key) => h("li", { class: "code" }, show(key)));
   const more = count > keys.length && h("li", { class: "hint" }, texts.andMore(count - keys.length));
-  return count > 0 && h("ul", { class: "lease-keys" }, items, more);
+  return count > 0 && h("ul", { class: "lease-keys unmarked" }, items, more);
 }

@@ -57,7 +57,10 @@ function nameLink(name) {
 
 function otherNames(names) {
   const items = names.map((name) => h("li", {}, nameLink(name)));
-  return names.length > 0 && h("div", { class: "stack" }, h("h3", {}, texts.others), h("ul", {}, items));
+  return (
+    names.length > 0 &&
+    h("div", { class: "stack" }, h("h3", {}, texts.others), h("ul", { class: "unmarked" }, items))
+  );
 }
 
 function card({ name, count, places, hidden }, holder) {

@@ -1,5 +1,3 @@
-// The card of one member.
-
 import { fromText, showKey } from "../lib/bytes.js";
 import { bar, button, codeInput, copyButton, field, fill, h, prose } from "../lib/dom.js";
 import { keptElements } from "../lib/lists.js";
@@ -18,7 +16,7 @@ export class MemberCard extends HTMLElement {
   #flags = keptElements((peers) => startFlags(this.#member, peers));
   #buttons = keptElements((name) =>
     button(texts[name], () => this.#run(actions[name], this.#member), {
-      class: name === "remove" && "danger",
+      class: name === "remove" ? "quiet danger" : "quiet",
     }),
   );
 

@@ -15,7 +15,7 @@ export default class MembersPage extends Component {
   #cluster = {};
   #status = new LiveStatus();
   #buttons = h("div", { class: "bar", hidden: true });
-  #outcome = h("div", { class: "notice outcome", "aria-live": "polite" });
+  #outcome = h("div", { class: "notice good outcome", "aria-live": "polite" });
   #list = h("div", { class: "members", role: "list" });
   #title = new Text();
   #sentence = new Text();

@@ -1,5 +1,3 @@
-// The dialog that downloads a snapshot.
-
 import { failure, fetchFile } from "../lib/api.js";
 import { button, errorBox, fill, h, openDialog, saveFile, warning } from "../lib/dom.js";
 import { texts } from "../texts/members.js";

@@ -52,13 +52,13 @@ export class RaftPicture extends Component {
   start() {
     const card = (name, ...children) => h("section", { class: `card ${name}` }, ...children);
     const heading = (title, hint) =>
-      h("div", { class: "card-title" }, h("h3", {}, title), h("p", { class: "hint" }, hint));
+      h("div", { class: "bar card-title" }, h("h3", {}, title), h("p", { class: "hint" }, hint));
     fill(
       this,
       card("transport", this.#controls(), this.#timeline.element),
       card(
         "stage",
-        h("div", { class: "card-title" }, this.#title, this.#majority),
+        h("div", { class: "bar card-title" }, this.#title, this.#majority),
         this.#ring.element,
         this.#brokenLinks,
         this.#caption,

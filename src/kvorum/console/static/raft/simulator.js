@@ -19,7 +19,7 @@ export class SimulatedRaft extends Component {
     title: texts.seedFormat,
   });
   #bug = select(texts.bugs, "");
-  #verdict = h("div", { class: "verdict", role: "status" });
+  #verdict = h("div", { class: "bar verdict", role: "status" });
   #result = h("div");
 
   start() {

@@ -82,7 +82,7 @@ export class Timeline {
       });
     fill(
       this.#names,
-      lanes.map(({ name }) => h("div", {}, name)),
+      lanes.map(({ name }) => h("div", { class: "one-line" }, name)),
     );
     fill(this.#lanes, bars, this.#marks.map(mark));
   }

@@ -122,6 +122,11 @@ export const texts = {
   export: "Export",
   exportTitle: "Export keys",
   exported: (count, revision, size) => `Exported ${keys(count)} as of revision ${revision} (${bytes(size)}).`,
+  exportName: (revision) => `keys-${revision}.jsonl`,
+  aboutFormat:
+    "The file has a line for each key, as from kvorumctl export --text. You can edit its text, and Import reads it.",
+  byHand: "A file written by hand looks like this. Every value needs quotes, even a number.",
+  example: '{"text": {\n  "app/color": "blue",\n  "app/port": "8080"\n}}',
   file: "File from an export, from etcdctl get -w json, or written by hand",
   noFile: "No file is chosen",
   repeatsKey: (key) => `the file repeats the key ${key} with another value`,

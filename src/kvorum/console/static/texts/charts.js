@@ -1,5 +1,3 @@
-// The texts of the charts.
-
 import { bytes, texts as common, timeOfDay } from "./common.js";
 
 const rounded = (value) =>

@@ -93,6 +93,7 @@ export const texts = {
 
   // Several pages
   key: "Key",
+  keys: "Keys",
   value: "Value",
   prefix: "Prefix",
   name: "Name",

@@ -1,5 +1,3 @@
-// The texts of the page of deleted keys.
-
 import { counted, number } from "./common.js";
 import { texts as keys } from "./keys.js";
 

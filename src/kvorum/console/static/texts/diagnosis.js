@@ -107,7 +107,6 @@ export const texts = {
   onlyDeletions: "Only deletions",
   search: "Search",
   call: "Call",
-  keys: "Keys",
   itself: "the cluster",
   deleted: (count) => ` (${number(count)} deleted)`,
   keysFrom: (start, end) => `from ${start}${end && ` before ${end}`}`,

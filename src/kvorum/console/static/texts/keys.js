@@ -1,5 +1,3 @@
-// The texts of the page of keys.
-
 import { number } from "./common.js";
 import { texts as values } from "./values.js";
 

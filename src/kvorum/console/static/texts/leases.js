@@ -1,5 +1,3 @@
-// The texts of the page of leases.
-
 import { counted, texts as common } from "./common.js";
 
 export const texts = {
@@ -14,7 +12,6 @@ export const texts = {
   timeLeft: "Time left",
   ofGranted: (ttl) => ` of ${common.duration(ttl)}`,
   ended: "ended",
-  keys: "Keys",
   keyCount: (count) => counted(count, "key"),
   manyKeys: (count) =>
     `${counted(count, "key")}. A long list is updated less often. Press Find to update it now.`,

@@ -1,5 +1,3 @@
-// The texts of the page of locks and elections.
-
 import { counted, number } from "./common.js";
 import { texts as leases } from "./leases.js";
 

@@ -1,5 +1,3 @@
-// The texts of the page of members.
-
 import { bytes, counted, texts as common } from "./common.js";
 
 const quorum = (voters) => Math.floor(voters / 2) + 1;

@@ -1,5 +1,3 @@
-// The texts of the page of Raft.
-
 import { counted, number, texts as common, timeOfDay } from "./common.js";
 
 const list = (words) => new Intl.ListFormat("en-GB").format(words);

@@ -1,5 +1,3 @@
-// The texts of the search page.
-
 import { counted, number, texts as common } from "./common.js";
 
 export const texts = {

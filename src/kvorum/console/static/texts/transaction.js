@@ -1,5 +1,3 @@
-// The texts of the builder of transactions.
-
 import { counted, number } from "./common.js";
 import { texts as values } from "./values.js";
 

@@ -1,5 +1,3 @@
-// The texts of the page of users.
-
 import { counted, texts as common } from "./common.js";
 
 export const texts = {
@@ -30,7 +28,6 @@ export const texts = {
   onlyOwn: "You see only your own roles. The role root may see and change all users.",
   reload: "Reload",
   role: "Role",
-  keys: "Keys",
   parts: { users: "Users", roles: "Roles", ranges: "Ranges" },
   filters: { users: "Filter users", roles: "Filter roles", ranges: "Filter ranges" },
   userMatrix: "Roles of each user",

@@ -1,5 +1,3 @@
-// The texts of the page of v2 keys.
-
 import { counted, moment } from "./common.js";
 import { texts as values } from "./values.js";
 

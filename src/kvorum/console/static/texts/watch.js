@@ -1,5 +1,3 @@
-// The texts of the watch page.
-
 import { counted, number, texts as common, timeOfDay } from "./common.js";
 
 const revisions = (first, last) => (first === last ? `revision ${first}` : `revisions ${first} to ${last}`);

@@ -125,7 +125,7 @@ export default class UsersPage extends Component {
     const result = await dialog(subject, subject.user === fromText(about.user)).catch(failure);
     this.#isAsking = false;
     if (result instanceof Error) fill(this.#outcome, errorBox(result));
-    else if (result) fill(this.#outcome, h("p", { class: "notice outcome" }, result));
+    else if (result) fill(this.#outcome, h("p", { class: "notice good outcome" }, result));
     if (result) this.#outcome.scrollIntoView({ block: "nearest" });
     await this.#load();
   }

@@ -40,7 +40,7 @@ export default class V2Page extends Component {
     onchange: () => this.#follow(),
   });
   #account = button("", () => (session.login.user ? this.#logIn({}) : this.#askForLogin()), {
-    class: "quiet",
+    class: "quiet one-line",
   });
   #problem = h("div", { class: "stack" });
   #login = h("div");

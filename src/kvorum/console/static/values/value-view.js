@@ -1,5 +1,3 @@
-// Shows a value.
-
 import { hexDump, revealHidden, toArray, toText } from "../lib/bytes.js";
 import { bar, button, copyButton, fill, h, redraw, saveFile, toggle } from "../lib/dom.js";
 import { coloured, plain } from "./colours.js";
