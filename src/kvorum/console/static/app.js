@@ -2,7 +2,7 @@
 
 import { call, failure, logIn, refusals, takeAccessKey } from "./lib/api.js";
 import { certificateAdvice } from "./lib/command.js";
-import { button, emptyState, errorBox, field, fill, h, retryButton } from "./lib/dom.js";
+import { button, emptyState, errorBox, field, fill, h } from "./lib/dom.js";
 import { discardDrafts, mayDiscard } from "./lib/drafts.js";
 import { about, setAbout } from "./lib/permissions.js";
 import { currentRoute } from "./lib/router.js";
@@ -38,7 +38,8 @@ async function start() {
     fill(main);
     showRoute();
   } catch (error) {
-    if (!["access", "login"].includes(failure(error).kind)) showInstead(errorBox(error, retryButton(start)));
+    if (!["access", "login"].includes(failure(error).kind))
+      showInstead(errorBox(error, button(texts.retry, start)));
   }
 }
 
@@ -74,7 +75,7 @@ async function load(name) {
     showInstead(
       errorBox(
         { kind: "offline", message: error.message },
-        retryButton(() => location.reload()),
+        button(texts.retry, () => location.reload()),
       ),
     );
     return false;

@@ -1,18 +1,7 @@
 // The page of charts. All charts have the same time span and the same cursor.
 
 import { showShortKey } from "../lib/bytes.js";
-import {
-  bar,
-  checkbox,
-  Component,
-  errorBox,
-  fill,
-  h,
-  pageHeading,
-  prose,
-  redraw,
-  toggle,
-} from "../lib/dom.js";
+import { checkbox, Component, errorBox, fill, h, pageHeading, prose, redraw, toggle } from "../lib/dom.js";
 import { LiveStatus, follow } from "../lib/live.js";
 import { currentRoute, navigate } from "../lib/router.js";
 import { texts } from "../texts/charts.js";
@@ -40,7 +29,7 @@ export default class ChartsPage extends Component {
   #members = [];
   #hidden = new Set();
   #charts = new Map();
-  #controls = bar();
+  #controls = h("div", { class: "bar" });
   #notes = h("div", { class: "stack" });
   #grid = h("div", { class: "charts" });
 

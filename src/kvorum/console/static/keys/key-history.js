@@ -1,7 +1,7 @@
 // The versions and deletions of a key (history.py). A chosen version is compared with another one.
 
 import { call, failure } from "../lib/api.js";
-import { bar, button, Component, errorBox, fill, h, retryButton } from "../lib/dom.js";
+import { bar, button, Component, errorBox, fill, h } from "../lib/dom.js";
 import { revisionTime } from "../lib/revision-time.js";
 import { throttled } from "../lib/schedule.js";
 import { texts } from "../texts/keys.js";
@@ -126,7 +126,7 @@ export class KeyHistory extends Component {
   }
 
   #draw() {
-    const retry = retryButton(() => this.#readAgain());
+    const retry = button(texts.retry, () => this.#readAgain());
     const problem = this.#error && errorBox(this.#error, retry);
     if (!this.#history) return fill(this, problem);
     const { versions } = this.#history;

@@ -6,7 +6,7 @@ import { DataAge } from "../lib/age.js";
 import { call, failure, offerLogin } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { command } from "../lib/command.js";
-import { button, Component, emptyState, errorBox, fill, h, retryButton } from "../lib/dom.js";
+import { button, Component, emptyState, errorBox, fill, h } from "../lib/dom.js";
 import { link } from "../lib/router.js";
 import { throttled } from "../lib/schedule.js";
 import { about } from "../lib/permissions.js";
@@ -179,7 +179,8 @@ export class KeyTree extends Component {
       if (branch.needsLoad) this.refresh();
     } catch (error) {
       if (!failure(error)) return;
-      const more = error.kind === "denied" ? await this.#permissions() : retryButton(() => this.load(branch));
+      const more =
+        error.kind === "denied" ? await this.#permissions() : button(texts.retry, () => this.load(branch));
       fill(this.#problem, errorBox(error, more));
     }
   }

@@ -5,7 +5,7 @@ import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { diffView } from "../values/diff-view.js";
-import { button, Component, emptyState, errorBox, fact, fill, h, retryButton, warning } from "../lib/dom.js";
+import { button, Component, emptyState, errorBox, fact, fill, h, warning } from "../lib/dom.js";
 import { editors, openEditor } from "./key-editor.js";
 import { KeyHistory } from "./key-history.js";
 import { link } from "../lib/router.js";
@@ -93,7 +93,7 @@ export class KeyView extends Component {
         errorBox(
           this.#error,
           kv !== undefined && h("p", {}, texts.mayBeOutdated),
-          retryButton(() => this.#load()),
+          button(texts.retry, () => this.#load()),
           this.#age,
         ),
       described && facts(described),

@@ -15,7 +15,6 @@ import {
   openDialog,
   prose,
   redraw,
-  retryButton,
   warning,
 } from "../lib/dom.js";
 import { link, navigate } from "../lib/router.js";
@@ -128,15 +127,8 @@ export class PastKey extends Component {
     try {
       this.#draw(...(await Promise.all([read(this.#revision), read(0)])));
     } catch (error) {
-      if (failure(error))
-        fill(
-          this,
-          this.#heading(),
-          errorBox(
-            error,
-            retryButton(() => this.start()),
-          ),
-        );
+      const retry = button(texts.retry, () => this.start());
+      if (failure(error)) fill(this, this.#heading(), errorBox(error, retry));
     }
   }
 

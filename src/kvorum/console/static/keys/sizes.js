@@ -70,8 +70,7 @@ export async function measureRows(rows, { prefix, separator }, signal) {
 
 /** Return the sizes of the crowded branches by key, and the age of their survey in seconds. */
 export async function surveyCrowded(fields, signal) {
-  let last;
-  for await (const message of stream("space", fields, signal)) last = message;
+  const last = (await Array.fromAsync(stream("space", fields, signal))).at(-1);
   return [new Map(last.crowded.map((size) => [size.key, size])), last.age_seconds];
 }
 

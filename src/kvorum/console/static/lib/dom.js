@@ -45,13 +45,9 @@ export function button(label, onclick, attributes = {}) {
   return h("button", { type: "button", onclick, ...attributes }, label);
 }
 
-/** Return a button that ignores the second click of a double click, which may have been meant for a former one. */
+/** Return a button that ignores the second click of a double click, which may have begun on another one. */
 export function firstClickButton(label, onclick, attributes) {
   return button(label, ({ detail }) => detail < 2 && onclick(), attributes);
-}
-
-export function retryButton(onclick) {
-  return button(texts.retry, onclick);
 }
 
 /** Return buttons of which one is pressed. `choices` are keys of `labels`. */
@@ -114,20 +110,18 @@ export function fact(name, value) {
   return h("div", {}, h("dt", {}, name), h("dd", {}, value));
 }
 
-/** Open a dialog that the user can always close. Returns the `dialog`, the signal `closed`, and a promise of its `result`. */
+/** Open a dialog that the user can always close. Returns the `dialog`, and the signal `closed`. */
 export function openDialog(title, content, buttons, attributes = {}) {
   const controller = new AbortController();
-  const { promise: result, resolve } = Promise.withResolvers();
   const onclose = () => {
     controller.abort();
     dialog.remove();
-    resolve(dialog.returnValue);
   };
   const parts = [h("h2", {}, title), content, bar(h("span", { class: "gap" }), buttons)];
   const dialog = h("dialog", { "aria-label": title, onclose, ...attributes }, ...parts);
   document.body.append(dialog);
   dialog.showModal();
-  return { dialog, closed: controller.signal, result };
+  return { dialog, closed: controller.signal };
 }
 
 /** Return a button that copies a text, or null on a page that may not use the clipboard. */
@@ -203,7 +197,7 @@ export class Component extends HTMLElement {
     return this.#controller.signal;
   }
 
-  /** Abort the signal that this method has returned last, and return a new one, which also ends with `signal`. */
+  /** Abort the last signal from this method, and return a new one, which also ends with `signal`. */
   renewSignal() {
     this.#renewed?.abort();
     this.#renewed = new AbortController();

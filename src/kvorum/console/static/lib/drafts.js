@@ -23,8 +23,9 @@ export async function mayDiscard(drafts = allDrafts()) {
     button(texts.keepEditing, () => dialog.close()),
     button(texts.discard, () => dialog.close("discard"), { class: "primary danger" }),
   ];
-  const { dialog, result } = openDialog(texts.discardTitle, h("p", {}, texts.unsaved(count)), buttons);
-  return (await result) === "discard";
+  const { dialog, closed } = openDialog(texts.discardTitle, h("p", {}, texts.unsaved(count)), buttons);
+  await new Promise((resolve) => closed.addEventListener("abort", resolve));
+  return dialog.returnValue === "discard";
 }
 
 export function discardDrafts() {

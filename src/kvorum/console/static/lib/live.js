@@ -57,7 +57,7 @@ export function follow(name, fields, receive, status, signal, onerror = () => {}
   }, signal);
 }
 
-/** Return the answer to a read, or null. It is tried again while nothing responds. `onerror` gets each CallError. */
+/** Return the answer to a read, or null. It is repeated while nothing responds. `onerror` gets each CallError. */
 export async function callPatiently(name, fields, signal, onerror) {
   for (;;) {
     try {

@@ -57,10 +57,8 @@ function nameLink(name) {
 
 function otherNames(names) {
   const items = names.map((name) => h("li", {}, nameLink(name)));
-  return (
-    names.length > 0 &&
-    h("div", { class: "stack" }, h("h3", {}, texts.others), h("ul", { class: "unmarked" }, items))
-  );
+  const list = h("ul", { class: "unmarked" }, items);
+  return names.length > 0 && h("div", { class: "stack" }, h("h3", {}, texts.others), list);
 }
 
 function card({ name, count, places, hidden }, holder) {

@@ -8,36 +8,33 @@ import { nameOf, newest, votesOf } from "./cluster.js";
 
 const paragraphs = (...sentences) => sentences.map((sentence) => h("p", {}, sentence));
 
-/** Ask before a change that is not safe to repeat without a look at the cluster. Returns `result` if it was made. */
-async function change(name, fields, { result, ...question }) {
-  return (await confirmWrite(name, fields, { ...question, isRepeatable: false })) === "written" && result;
+/** Ask before a change that is not safe to repeat without a look at the cluster. Returns whether it was made. */
+async function change(name, fields, question) {
+  return (await confirmWrite(name, fields, { ...question, isRepeatable: false })) === "written";
 }
 
-export function addLearner() {
+export async function addLearner() {
   const urls = codeInput({ required: true, placeholder: texts.peerUrlExample });
-  return change("add_learner", () => ({ peer_urls: urls.value }), {
+  const isDone = await change("add_learner", () => ({ peer_urls: urls.value }), {
     title: texts.addLearner,
     action: texts.add,
     content: [...paragraphs(texts.addEffect, texts.sameQuorum), field(texts.peerUrls, urls)],
-    result: texts.added,
   });
+  return isDone && texts.added;
 }
 
-export function promote({ members, voters }, member) {
+export async function promote({ members, voters }, member) {
   const after = members.map((one) => (one.id === member.id ? { ...one, is_learner: false } : one));
-  return change(
-    "promote_member",
-    { id: member.id, voters },
-    {
-      title: texts.promoteTitle(nameOf(member)),
-      action: texts.promote,
-      content: paragraphs(texts.promoteEffect, texts.newQuorum(votesOf(after))),
-      result: texts.promoted(nameOf(member)),
-    },
-  );
+  const question = {
+    title: texts.promoteTitle(nameOf(member)),
+    action: texts.promote,
+    content: paragraphs(texts.promoteEffect, texts.newQuorum(votesOf(after))),
+  };
+  const isDone = await change("promote_member", { id: member.id, voters }, question);
+  return isDone && texts.promoted(nameOf(member));
 }
 
-export function remove({ members, voters, leader }, member) {
+export async function remove({ members, voters, leader }, member) {
   const after = members.filter(({ id }) => id !== member.id);
   const content = [
     h("p", { class: "code" }, `${texts.id} ${member.id}`),
@@ -45,44 +42,33 @@ export function remove({ members, voters, leader }, member) {
     member.id === leader && warning(texts.removesLeader),
     member.is_only_endpoint && warning(texts.removesEndpoint),
   ];
-  return change(
-    "remove_member",
-    { id: member.id, voters },
-    {
-      title: texts.removeTitle(nameOf(member)),
-      action: texts.remove,
-      isDanger: true,
-      content,
-      result: texts.removed(nameOf(member)),
-    },
-  );
+  const question = {
+    title: texts.removeTitle(nameOf(member)),
+    action: texts.remove,
+    isDanger: true,
+    content,
+  };
+  const isDone = await change("remove_member", { id: member.id, voters }, question);
+  return isDone && texts.removed(nameOf(member));
 }
 
-export function moveLeader(_, member) {
-  return change(
-    "move_leader",
-    { id: member.id },
-    {
-      title: texts.moveTitle(nameOf(member)),
-      action: texts.moveLeader,
-      content: paragraphs(texts.moveEffect, texts.sameQuorum),
-      result: texts.moved(nameOf(member)),
-    },
-  );
+export async function moveLeader(_, member) {
+  const question = {
+    title: texts.moveTitle(nameOf(member)),
+    action: texts.moveLeader,
+    content: paragraphs(texts.moveEffect, texts.sameQuorum),
+  };
+  return (await change("move_leader", { id: member.id }, question)) && texts.moved(nameOf(member));
 }
 
-export function defragment(_, member) {
+export async function defragment(_, member) {
   const free = Math.max(member.status.size - member.status.size_in_use, 0);
-  return change(
-    "defragment",
-    { id: member.id },
-    {
-      title: texts.defragmentTitle(nameOf(member)),
-      action: texts.defragment,
-      content: paragraphs(texts.defragmentEffect(free), texts.sameQuorum),
-      result: texts.defragmented(nameOf(member)),
-    },
-  );
+  const question = {
+    title: texts.defragmentTitle(nameOf(member)),
+    action: texts.defragment,
+    content: paragraphs(texts.defragmentEffect(free), texts.sameQuorum),
+  };
+  return (await change("defragment", { id: member.id }, question)) && texts.defragmented(nameOf(member));
 }
 
 export async function compact({ members }) {
@@ -98,12 +84,12 @@ export async function compact({ members }) {
   return outcome === "written" && texts.compacted(revision);
 }
 
-export function disarm(_, alarm) {
-  return change("disarm", alarm, {
+export async function disarm(_, alarm) {
+  const isDone = await change("disarm", alarm, {
     title: texts.disarmTitle(alarm.kind),
     action: texts.disarm,
     isDanger: alarm.kind === "CORRUPT",
     content: paragraphs(texts.disarmEffects[alarm.kind]),
-    result: texts.disarmed(alarm.kind),
   });
+  return isDone && texts.disarmed(alarm.kind);
 }

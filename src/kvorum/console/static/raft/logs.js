@@ -15,14 +15,8 @@ export function logRows(world, width) {
   const members = shownMembers(world);
   const states = members.map(({ state }) => state).filter(Boolean);
   const columns = chooseColumns(states, Math.floor(width / COLUMN_PIXELS));
-  return [
-    h(
-      "ul",
-      {},
-      members.map((member) => row(world, member, columns)),
-    ),
-    ruler(columns),
-  ];
+  const rows = members.map((member) => row(world, member, columns));
+  return [h("ul", { class: "stack unmarked" }, rows), ruler(columns)];
 }
 
 /** Return the indexes before the end of each log and each commit index, with null for those left out. */
@@ -107,5 +101,5 @@ function entry(state, index) {
 
 export function logLegend() {
   const item = ([stage, label]) => h("li", {}, h("i", { class: stage }), label);
-  return h("ul", { class: "legend stages" }, Object.entries(texts.stages).map(item));
+  return h("ul", { class: "legend stages unmarked" }, Object.entries(texts.stages).map(item));
 }

@@ -7,7 +7,7 @@ export class NoteList {
   #player;
   #rows = new WeakMap();
   #current;
-  element = h("ol", { class: "notes", tabindex: 0, "aria-label": texts.events });
+  element = h("ol", { class: "notes unmarked", tabindex: 0, "aria-label": texts.events });
 
   constructor(player) {
     this.#player = player;
@@ -17,8 +17,7 @@ export class NoteList {
     const { recording, position } = this.#player;
     const current = recording.notes.findLast(({ number }) => number <= position);
     const rows = recording.notes.map((note) => {
-      if (!this.#rows.has(note)) this.#rows.set(note, this.#row(note));
-      const row = this.#rows.get(note);
+      const row = this.#rows.getOrInsertComputed(note, () => this.#row(note));
       row.classList.toggle("ahead", note.number > position);
       row.classList.toggle("current", note.number === current?.number);
       row.firstChild.disabled = note.number < recording.first;

@@ -88,8 +88,7 @@ export class Ring {
   }
 
   #move(flight) {
-    if (!this.#dots.has(flight)) this.#dots.set(flight, dot(flight));
-    const element = this.#dots.get(flight);
+    const element = this.#dots.getOrInsertComputed(flight, dot);
     const { from, to } = flight;
     const progress = reducedMotion.matches ? 0.6 : flight.progress;
     const isCut = this.#isCut(from, to);
@@ -183,5 +182,5 @@ function dot(message) {
 
 export function ringLegend() {
   const item = ([kind, label]) => h("li", {}, h("i", { "data-message": kind }), label);
-  return h("ul", { class: "legend" }, Object.entries(texts.messageKinds).map(item));
+  return h("ul", { class: "legend unmarked" }, Object.entries(texts.messageKinds).map(item));
 }

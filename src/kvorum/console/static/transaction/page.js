@@ -2,19 +2,7 @@
 
 import { call, failure } from "../lib/api.js";
 import { confirmWrite } from "../lib/confirm.js";
-import {
-  bar,
-  button,
-  Component,
-  copyButton,
-  errorBox,
-  fill,
-  h,
-  pageHeading,
-  redraw,
-  retryButton,
-  toggle,
-} from "../lib/dom.js";
+import { button, Component, copyButton, errorBox, fill, h, pageHeading, redraw, toggle } from "../lib/dom.js";
 import { draftStore } from "../lib/drafts.js";
 import { about } from "../lib/permissions.js";
 import { sleep } from "../lib/schedule.js";
@@ -118,11 +106,11 @@ export default class TransactionPage extends Component {
       answer instanceof Error
         ? errorBox(
             answer,
-            retryButton(() => this.#writeCode()),
+            button(texts.retry, () => this.#writeCode()),
           )
         : codeView(answer, code);
     this.#codePane.inert = false;
-    redraw(this.#codePane, bar(heading), content);
+    redraw(this.#codePane, h("div", { class: "bar" }, heading), content);
   }
 }
 

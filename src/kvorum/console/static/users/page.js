@@ -3,18 +3,7 @@
 import { DataAge } from "../lib/age.js";
 import { failure, offerLogin } from "../lib/api.js";
 import { fromText, parseKey } from "../lib/bytes.js";
-import {
-  bar,
-  button,
-  codeInput,
-  Component,
-  errorBox,
-  field,
-  fill,
-  h,
-  pageHeading,
-  redraw,
-} from "../lib/dom.js";
+import { button, codeInput, Component, errorBox, field, fill, h, pageHeading, redraw } from "../lib/dom.js";
 import { pager } from "../lib/lists.js";
 import { callPatiently } from "../lib/live.js";
 import { about } from "../lib/permissions.js";
@@ -39,7 +28,7 @@ export default class UsersPage extends Component {
   #advice = h("div");
   #outcome = h("div", { "aria-live": "polite" });
   #isAsking = false;
-  #matrices = h("div", { class: "matrices" }, h("p", { class: "loading" }, texts.loading));
+  #matrices = h("div", { class: "stack matrices" }, h("p", { class: "loading" }, texts.loading));
 
   start() {
     const reload = button(texts.reload, () => this.#load());
@@ -132,5 +121,6 @@ export default class UsersPage extends Component {
 }
 
 function section(title, buttons, ...content) {
-  return h("section", { class: "stack" }, bar(h("h3", {}, title), bar(buttons)), ...content);
+  const heading = h("div", { class: "bar" }, h("h3", {}, title), h("div", { class: "bar" }, buttons));
+  return h("section", { class: "stack" }, heading, ...content);
 }

@@ -12,7 +12,6 @@ import {
   h,
   pageHeading,
   redraw,
-  retryButton,
   warning,
 } from "../lib/dom.js";
 import { mayDiscard } from "../lib/drafts.js";
@@ -116,7 +115,7 @@ export default class V2Page extends Component {
     this.#message = null;
     this.#draw();
     fill(this.#bar);
-    const retry = retryButton(() => this.#follow());
+    const retry = button(texts.retry, () => this.#follow());
     if (error.kind === "no_v2")
       return fill(this.#problem, emptyState(texts.isOff, h("p", {}, texts.errors.no_v2), retry));
     if (error.kind !== "denied") return fill(this.#problem, errorBox(error, retry));

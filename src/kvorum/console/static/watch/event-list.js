@@ -48,12 +48,9 @@ export class EventList extends Component {
 
   constructor(pauseButton) {
     super();
+    this.className = "stack";
     const controls = [this.#filter, this.#kind, pauseButton, button(texts.clear, () => this.clear())];
     this.#bar = h("div", { class: "bar query-status" }, this.#summary, controls);
-  }
-
-  start() {
-    this.classList.add("stack");
   }
 
   clear() {
