@@ -127,6 +127,19 @@ def test_a_name_with_a_slash_does_not_bring_its_directory_back(
     expect(page.locator("dialog")).to_contain_text("the directory has expired")
 
 
+def test_a_double_click_opens_one_review(page: Page, console: Console) -> None:
+    """The directories of a name with a slash are read first, so no dialog covers the button at once."""
+    open_path(page, "/", console)
+    press(page, "New key")
+    page.get_by_label("Name", exact=True).fill("twice/key")
+    editor(page).fill("once")
+    review = page.get_by_role("button", name="Review and save")
+    review.evaluate("(button) => { button.click(); button.click(); }")
+    page.get_by_role("button", name="Save", exact=True).last.click()
+    expect(value(page)).to_have_text("once")
+    assert page.locator("dialog").count() == 0
+
+
 def test_control_characters_are_edited_in_hexadecimal(page: Page, console: Console, member: Member) -> None:
     v2_set(member, "/control", value="\0\r")
     open_path(page, "/control", console)

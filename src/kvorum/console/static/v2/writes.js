@@ -22,6 +22,7 @@ export class NodeEditor extends HTMLElement {
   /** The newest message about the path. Its node becomes the base after a conflict. */
   #latest;
   #hadConflict = false;
+  #isReading = false;
   /** The value of the last review. It may be saved although its dialog has ended without a response. */
   #reviewed = null;
   #onclose;
@@ -87,6 +88,7 @@ export class NodeEditor extends HTMLElement {
   async #placeOf(key) {
     const [open, reading] = [directoryPath(this.#path), new AbortController()];
     const usual = expiringDirectory(this.#path, this.#latest);
+    this.#isReading = true;
     try {
       for (let parent = parentOf(key); parent.length > open.length; parent = parentOf(parent)) {
         const fields = { ...session.login, key: parent };
@@ -97,11 +99,13 @@ export class NodeEditor extends HTMLElement {
       // The user may have a permission for only the new key.
     } finally {
       reading.abort();
+      this.#isReading = false;
     }
     return [open, usual];
   }
 
   async #review() {
+    if (this.#isReading) return; // a second click while the directories are read
     const [isNew, isDirectory, { value }] = [this.#isNew, this.#isDirectory, this.#input];
     if (value === null) return fill(this.#problem, warning(texts.invalidHex));
     if (isNew && !this.#latest.node) return fill(this.#problem, warning(texts.needsDirectory));
