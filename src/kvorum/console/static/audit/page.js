@@ -1,22 +1,12 @@
 // The newest lines of the members' audit logs. The route has the question (audit.py).
 
 import { DataAge } from "../lib/age.js";
-import { failure } from "../lib/api.js";
 import { fromText, parseKey, showKey, showShortKey } from "../lib/bytes.js";
-import {
-  checkbox,
-  codeInput,
-  Component,
-  emptyState,
-  field,
-  fill,
-  h,
-  pageHeading,
-  table,
-} from "../lib/dom.js";
+import { checkbox, codeInput, Component, emptyState, field, fill, h, pageHeading } from "../lib/dom.js";
 import { callPatiently } from "../lib/live.js";
 import { queryForm } from "../lib/query.js";
-import { callerOf, codeCell, hint, numberCell, numberTitle, problemsOf, refusal } from "../overview/parts.js";
+import { codeCell, numberCell, numberTitle, table, td, tr } from "../lib/table.js";
+import { callerOf, hint, problemsOf, refusal } from "../overview/parts.js";
 import { texts } from "../texts/diagnosis.js";
 
 const LINES = 100;
@@ -31,7 +21,6 @@ export default class AuditPage extends Component {
   #deletions = h("input", { type: "checkbox" });
   #results = h("div");
   #age = new DataAge();
-  #loading = new AbortController();
 
   start() {
     const changes = () => ({
@@ -39,7 +28,6 @@ export default class AuditPage extends Component {
       only: this.#deletions.checked ? "deletions" : "",
     });
     const controls = [field(texts.prefix, this.#prefix), checkbox(texts.onlyDeletions, this.#deletions)];
-    this.className = "page";
     fill(
       this,
       pageHeading(texts.pages.audit, texts.aboutAudit, this.#age),
@@ -54,29 +42,21 @@ export default class AuditPage extends Component {
     const content = h("div", { class: "stack" }, hint(texts.loading));
     fill(this.#results, content);
     this.#age.show(null);
-    this.#loading.abort();
-    this.#loading = new AbortController();
-    const signal = AbortSignal.any([this.signal, this.#loading.signal]);
     const fail = (error) => fill(content, refusal(error));
-    try {
-      const question = {
-        key: prefix,
-        prefix: Boolean(prefix),
-        deletions: this.#deletions.checked,
-        limit: LINES,
-      };
-      const { lines, members } = await callPatiently("audit", question, signal, fail);
-      fill(content, listOf(lines, members), problemsOf(members));
-      this.#age.show();
-    } catch (error) {
-      if (failure(error)) fail(error);
-    }
+    const question = {
+      key: prefix,
+      prefix: Boolean(prefix),
+      deletions: this.#deletions.checked,
+      limit: LINES,
+    };
+    const answer = await callPatiently("audit", question, this.renewSignal(), fail);
+    if (!answer) return;
+    fill(content, listOf(answer), problemsOf(answer.members));
+    this.#age.show();
   }
 }
 
-customElements.define("audit-page", AuditPage);
-
-function listOf(lines, members) {
+function listOf({ lines, members }) {
   const isOn = members.some((member) => member.is_searched);
   if (!lines.length) return emptyState(texts.noLines, !isOn && h("p", {}, texts.howToAudit));
   const columns = [
@@ -87,7 +67,7 @@ function listOf(lines, members) {
     texts.result,
     numberTitle(texts.revision),
   ];
-  return table(texts.pages.audit, [...columns, texts.member], h("tbody", {}, lines.map(row)));
+  return table(texts.pages.audit, [...columns, texts.member], lines.map(row));
 }
 
 const shown = (value) => showShortKey(fromText(String(value ?? "")));
@@ -102,16 +82,14 @@ function row(line) {
     more > 0 && texts.andMore(more),
     ...others.map((name) => `${name}=${shown(line[name])}`),
   ];
-  return h(
-    "tr",
-    {},
+  return tr(
     h("td", { class: "moment" }, texts.moment(line.time)),
-    line.address ? codeCell(caller, h("br"), shown(line.address)) : h("td", {}, texts.itself),
-    h("td", {}, shown(line.call)),
+    line.address ? codeCell(caller, h("br"), shown(line.address)) : td(texts.itself),
+    td(shown(line.call)),
     codeCell(subjects.filter(Boolean).map((text) => h("div", {}, text))),
-    h("td", {}, shown(line.error ?? line.result)),
+    td(shown(line.error ?? line.result)),
     numberCell(line.revision ?? ""),
-    h("td", {}, line.logged_by),
+    td(line.logged_by),
   );
 }
 

@@ -2,9 +2,8 @@
 
 import { CallError, stream } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import { checkbox, field, h, select } from "../lib/dom.js";
+import { bar, checkbox, field, h, select } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
-import { texts as fileTexts } from "../texts/key-files.js";
 import { ChangeDialog } from "./dialog.js";
 
 const PIECE_BYTES = 4 * 1024 * 1024;
@@ -24,9 +23,9 @@ export function importKeys() {
   const inputs = [
     field(texts.file, h("input", { type: "file", onchange })),
     name,
-    h("p", { class: "hint" }, fileTexts.byHand),
-    h("pre", { class: "code" }, fileTexts.example),
-    h("div", { class: "bar" }, field(texts.encoding, encoding), field(texts.leasedKeys, leased)),
+    h("p", { class: "hint" }, texts.byHand),
+    h("pre", { class: "code" }, texts.example),
+    bar(field(texts.encoding, encoding), field(texts.leasedKeys, leased)),
     checkbox(texts.acceptsPartial, partial),
     checkbox(texts.acceptsEmptyValues, emptyValues),
     checkbox(texts.overwrites, overwrites),
@@ -66,11 +65,7 @@ function isNew({ key, digest }, digests) {
 }
 
 /** Return the content of a blob. Throws a CallError. */
-function inBase64(blob) {
-  return new Promise((resolve, reject) => {
-    const reader = new FileReader();
-    reader.onload = () => resolve(reader.result.split(";base64,")[1] ?? "");
-    reader.onerror = () => reject(new CallError("file", reader.error.message));
-    reader.readAsDataURL(blob);
-  });
+async function inBase64(blob) {
+  const bytes = await blob.bytes().catch((error) => Promise.reject(new CallError("file", error.message)));
+  return bytes.toBase64();
 }

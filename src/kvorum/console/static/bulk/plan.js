@@ -2,19 +2,9 @@
 
 import { call, CallError, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import {
-  actionsTitle,
-  button,
-  errorBox,
-  field,
-  fill,
-  h,
-  redraw,
-  select,
-  table,
-  warning,
-} from "../lib/dom.js";
+import { button, errorBox, field, fill, h, redraw, select, warning } from "../lib/dom.js";
 import { pager } from "../lib/lists.js";
+import { actionsTitle, codeCell, table, td, tr } from "../lib/table.js";
 import { texts } from "../texts/bulk.js";
 import { diffView } from "../values/diff-view.js";
 import { excerptOf, previewOf } from "../values/preview.js";
@@ -58,11 +48,9 @@ export class Plan {
       const size = row.key.length + (row.value === undefined ? row.before_size : sizeOf(row.value));
       for (const name of groupsOf(row)) {
         const total = (this.#totals[name] ??= { keys: 0, bytes: 0 });
-        [total.keys, total.bytes, counts[name]] = [
-          total.keys + 1,
-          total.bytes + size,
-          (counts[name] ?? 0) + 1,
-        ];
+        total.keys++;
+        total.bytes += size;
+        counts[name] = (counts[name] ?? 0) + 1;
       }
     }
     const [first, last] = [rows[0], rows.at(-1)].map((row) => row.source ?? row.key);
@@ -72,10 +60,6 @@ export class Plan {
     if (!WRITES.includes(rows[0].kind)) return;
     this.batches.push(this.#parts.at(-1));
     this.keys += rows.length;
-  }
-
-  get isEmpty() {
-    return !this.#parts.length;
   }
 
   #groups() {
@@ -97,7 +81,7 @@ export class Plan {
 
   /** Return the keys, with a choice of their group. Call this when the plan is complete. */
   list() {
-    if (this.isEmpty) return [];
+    if (!this.#parts.length) return [];
     this.#showPage("", 0);
     const onchange = ({ target }) => this.#showPage(target.value, 0);
     const choice = select({ "": texts.all, ...Object.fromEntries(this.#groups()) }, "", { onchange });
@@ -122,7 +106,7 @@ export class Plan {
     const page = { start, count: shown.length, size: PAGE_ROWS, total };
     redraw(
       this.#list,
-      table(texts.pages.keys, [...texts.columns, actionsTitle()], h("tbody", {}, shown.map(drawRow))),
+      table(texts.pages.keys, [...texts.columns, actionsTitle()], shown.map(drawRow)),
       pager(texts.pages.keys, page, (to) => this.#showPage(group, to)),
     );
   }
@@ -151,15 +135,13 @@ function drawRow(row) {
     line.after(details);
     fill(details.firstChild, await comparison(row).catch((error) => errorBox(failure(error))));
   };
-  const details = h("tr", {}, h("td", { colspan: 5 }, texts.loading));
-  const line = h(
-    "tr",
-    {},
-    h("td", { class: "code" }, source && `${showShortKey(source)} → `, showShortKey(key)),
+  const details = tr(h("td", { colspan: 5 }, texts.loading));
+  const line = tr(
+    codeCell(source && `${showShortKey(source)} → `, showShortKey(key)),
     cell(before, before_size, excerpts[0]),
     value === undefined ? cell() : cell(atob(value.slice(0, PREVIEW_CHARACTERS)), sizeOf(value), excerpts[1]),
-    h("td", {}, texts.rowKinds[kind]),
-    h("td", {}, button(texts.compare, compare, { "aria-pressed": "false" })),
+    td(texts.rowKinds[kind]),
+    td(button(texts.compare, compare, { "aria-pressed": "false" })),
   );
   return line;
 }

@@ -1,7 +1,7 @@
 // The page of charts. All charts have the same time span and the same cursor.
 
 import { showShortKey } from "../lib/bytes.js";
-import { Component, checkbox, errorBox, fill, h, pageHeading, prose, redraw, toggle } from "../lib/dom.js";
+import { checkbox, Component, errorBox, fill, h, pageHeading, prose, redraw, toggle } from "../lib/dom.js";
 import { LiveStatus, follow } from "../lib/live.js";
 import { currentRoute, navigate } from "../lib/router.js";
 import { texts } from "../texts/charts.js";
@@ -38,20 +38,12 @@ export default class ChartsPage extends Component {
     const onpoint = (time) => this.#charts.forEach((chart) => chart.pointAt(time));
     for (const [name, unit] of Object.entries(UNITS))
       this.#charts.set(name, new TimeChart(texts.charts[name], unit, onpoint));
-    this.className = "page";
     fill(this, pageHeading(texts.pages.charts, texts.about, status), this.#controls, this.#notes, this.#grid);
     const onerror = (error) => {
       fill(this.#notes, errorBox(error));
       this.show(currentRoute());
     };
-    follow(
-      "charts",
-      () => ({}),
-      ({ members }) => this.#receive(members),
-      status,
-      this.signal,
-      onerror,
-    );
+    follow("charts", {}, ({ members }) => this.#receive(members), status, this.signal, onerror);
   }
 
   #receive(members) {
@@ -121,8 +113,6 @@ export default class ChartsPage extends Component {
     return checkbox(legend(member), h("input", { type: "checkbox", name: member.id, checked, onchange }));
   }
 }
-
-customElements.define("charts-page", ChartsPage);
 
 function beginning(span, now) {
   return now - Number(span) * 60_000;

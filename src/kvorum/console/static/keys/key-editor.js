@@ -4,7 +4,7 @@ import { call, failure } from "../lib/api.js";
 import { parseKey, showKey, toText } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { diffView } from "../values/diff-view.js";
-import { button, codeInput, errorBox, field, fill, h, redraw, toggle, warning } from "../lib/dom.js";
+import { bar, button, codeInput, errorBox, field, fill, h, redraw, toggle, warning } from "../lib/dom.js";
 import { draftStore, mayDiscard } from "../lib/drafts.js";
 import { check, languageOf } from "../values/check.js";
 import { isJson } from "../values/json.js";
@@ -16,11 +16,7 @@ import { isEditableText, ValueInput } from "../values/value-input.js";
 const TYPING_MS = 300;
 const FORMS = ["text", "json", "yaml", "hex"];
 /** The open editors by key; "" is a new key. They stay open while the page shows other keys. */
-const editors = draftStore();
-
-export function editorOf(key) {
-  return editors.get(key);
-}
+export const editors = draftStore();
 
 /** Return the existing keys that have unsaved changes. An editor sends `draftchange` when that may differ. */
 export function draftedKeys() {
@@ -57,7 +53,7 @@ class KeyEditor extends HTMLElement {
   #newest = button(texts.editNewest, () => this.#reopen());
   /** The newest key-value that the page knows, or null if the key is deleted. */
   #current;
-  #bar = h("div", { class: "bar" });
+  #bar = bar();
   #verdict = h("p", { class: "bar verdict", "aria-live": "polite" });
   #problem = h("div");
 
@@ -85,9 +81,7 @@ class KeyEditor extends HTMLElement {
       this.#bar,
       this.#area,
       this.#problem,
-      h(
-        "div",
-        { class: "bar" },
+      bar(
         button(texts.review, () => this.#review(), { class: "primary" }),
         button(texts.cancel, async () => (await mayDiscard([this])) && this.#close("")),
         this.#verdict,
@@ -203,11 +197,8 @@ class KeyEditor extends HTMLElement {
   }
 
   async #save(problem) {
-    const [key, value, before] = [
-      this.#key || parseKey(this.#keyInput.value),
-      this.#input.value,
-      this.#base?.value ?? null,
-    ];
+    const key = this.#key || parseKey(this.#keyInput.value);
+    const [value, before] = [this.#input.value, this.#base?.value ?? null];
     if (!key) return this.#warn(texts.keyIsEmpty);
     if (value === null) return this.#warn(texts.invalidHex);
     fill(this.#problem);

@@ -6,7 +6,7 @@ import { showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { diffView } from "../values/diff-view.js";
 import { button, Component, emptyState, errorBox, fact, fill, h, warning } from "../lib/dom.js";
-import { editorOf, openEditor } from "./key-editor.js";
+import { editors, openEditor } from "./key-editor.js";
 import { KeyHistory } from "./key-history.js";
 import { link } from "../lib/router.js";
 import { throttled } from "../lib/schedule.js";
@@ -16,7 +16,6 @@ import { ValueView } from "../values/value-view.js";
 
 export class KeyView extends Component {
   #key;
-  #isReadOnly;
   /** The key-value, null if the key does not exist, or undefined before the first answer. */
   #kv = undefined;
   /** The last key-value that existed. A deleted key can be restored from it. */
@@ -33,13 +32,12 @@ export class KeyView extends Component {
   #value;
   #history;
 
-  constructor(key, about) {
+  constructor(key) {
     super();
     this.#key = key;
-    this.#isReadOnly = !mayWrite(about, key);
     this.#value = valueViewOf(key);
-    this.#history = new KeyHistory(key, this.#isReadOnly ? null : (version) => this.#restore(version));
-    this.addEventListener("editorchange", () => (editorOf(key) ? this.#draw() : this.#load()));
+    this.#history = new KeyHistory(key, mayWrite(key) ? (version) => this.#restore(version) : null);
+    this.addEventListener("editorchange", () => (editors.has(key) ? this.#draw() : this.#load()));
     this.addEventListener("newerversion", () => this.refresh());
   }
 
@@ -77,9 +75,9 @@ export class KeyView extends Component {
 
   #draw() {
     const kv = this.#kv;
-    const editor = editorOf(this.#key);
+    const editor = editors.get(this.#key);
     if (!editor && this.querySelector("key-editor:focus-within")) this.focus();
-    const hasActions = Boolean(kv) && !editor && !this.#isReadOnly;
+    const hasActions = Boolean(kv) && !editor && mayWrite(this.#key);
     fill(
       this.#heading,
       h("h2", { class: "code" }, showShortKey(this.#key, 1000)),
@@ -108,7 +106,7 @@ export class KeyView extends Component {
 
   #missing() {
     if (!this.#lastSeen) return emptyState(texts.noSuchKey, h("p", {}, texts.whyNoSuchKey));
-    const restore = !this.#isReadOnly && button(texts.restoreLast, () => this.#restore(this.#lastSeen));
+    const restore = mayWrite(this.#key) && button(texts.restoreLast, () => this.#restore(this.#lastSeen));
     return (this.#deletion ??= emptyState(texts.wasDeleted, restore));
   }
 
@@ -130,18 +128,20 @@ export class KeyView extends Component {
     await this.#load();
   }
 
-  async #restore({ value, version, lease }) {
-    const fields = { key: this.#key, value, mod_revision: this.#kv?.mod_revision ?? 0 };
-    const content = [
-      lease && !this.#kv && warning(texts.losesLease),
-      diffView(this.#kv?.value ?? null, value),
-    ];
-    await confirmWrite("put", fields, { title: texts.restoreTitle(version), action: texts.restore, content });
+  async #restore(kv) {
+    await confirmRestore(this.#key, kv, this.#kv, texts.restoreTitle(kv.version));
     await this.#load();
   }
 }
 
 customElements.define("key-view", KeyView);
+
+/** Offer to give a key the value of an earlier key-value. `now` is the current one, or null. */
+export function confirmRestore(key, { value, lease }, now, title) {
+  const fields = { key, value, mod_revision: now?.mod_revision ?? 0 };
+  const content = [lease && !now && warning(texts.losesLease), diffView(now?.value ?? null, value)];
+  return confirmWrite("put", fields, { title, action: texts.restore, content });
+}
 
 export function valueViewOf(key) {
   return new ValueView(showShortKey(key.slice(key.lastIndexOf("/") + 1)) || texts.value);

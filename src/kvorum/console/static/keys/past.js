@@ -3,8 +3,8 @@
 import { DataAge } from "../lib/age.js";
 import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import { confirmWrite } from "../lib/confirm.js";
 import {
+  bar,
   button,
   Component,
   emptyState,
@@ -21,7 +21,7 @@ import { link, navigate } from "../lib/router.js";
 import { mayWrite } from "../lib/permissions.js";
 import { texts } from "../texts/past.js";
 import { diffView } from "../values/diff-view.js";
-import { facts, valueViewOf } from "./key-view.js";
+import { confirmRestore, facts, valueViewOf } from "./key-view.js";
 
 /** Return the `oldest` and the `newest` revision. The call reads a key that the user may probably read. */
 function readSpan({ key, prefix }, signal) {
@@ -71,8 +71,6 @@ function form(input, action, onsubmit) {
 export class PastBanner extends Component {
   #route = {};
 
-  start() {}
-
   async show(route) {
     const former = this.#route;
     this.#route = route;
@@ -118,11 +116,10 @@ customElements.define("past-banner", PastBanner);
 export class PastKey extends Component {
   #key;
   #revision;
-  #isReadOnly;
 
-  constructor(key, revision, about) {
+  constructor(key, revision) {
     super();
-    [this.#key, this.#revision, this.#isReadOnly] = [key, revision, !mayWrite(about, key)];
+    [this.#key, this.#revision] = [key, revision];
   }
 
   async start() {
@@ -130,15 +127,8 @@ export class PastKey extends Component {
     try {
       this.#draw(...(await Promise.all([read(this.#revision), read(0)])));
     } catch (error) {
-      if (failure(error))
-        fill(
-          this,
-          this.#heading(),
-          errorBox(
-            error,
-            button(texts.retry, () => this.start()),
-          ),
-        );
+      const retry = button(texts.retry, () => this.start());
+      if (failure(error)) fill(this, this.#heading(), errorBox(error, retry));
     }
   }
 
@@ -163,24 +153,18 @@ export class PastKey extends Component {
     age.show();
     fill(
       this,
-      this.#heading(differs && !this.#isReadOnly && button(texts.restore, () => this.#restore(past, now))),
+      this.#heading(differs && mayWrite(this.#key) && button(texts.restore, () => this.#restore(past, now))),
       facts(past),
       value,
-      h("div", { class: "bar" }, h("h3", {}, texts.sinceThen), age),
+      bar(h("h3", {}, texts.sinceThen), age),
       now && differs
         ? diffView(past.value, now.value)
         : h("p", { class: "hint" }, now ? texts.sameNow : texts.deletedNow),
     );
   }
 
-  async #restore({ value, lease }, now) {
-    const fields = { key: this.#key, value, mod_revision: now?.mod_revision ?? 0 };
-    const content = [lease && !now && warning(texts.losesLease), diffView(now?.value ?? null, value)];
-    await confirmWrite("put", fields, {
-      title: texts.restorePast(this.#revision),
-      action: texts.restore,
-      content,
-    });
+  async #restore(past, now) {
+    await confirmRestore(this.#key, past, now, texts.restorePast(this.#revision));
     await this.start();
   }
 }

@@ -4,7 +4,7 @@ import { call, failure } from "../lib/api.js";
 import { command } from "../lib/command.js";
 import { confirmWrite } from "../lib/confirm.js";
 import {
-  actionsTitle,
+  bar,
   button,
   codeInput,
   Component,
@@ -15,19 +15,18 @@ import {
   h,
   pageHeading,
   redraw,
-  table,
 } from "../lib/dom.js";
 import { keptElements, pager } from "../lib/lists.js";
 import { LiveStatus } from "../lib/live.js";
 import { isRoot, mayWrite, mayWriteSome } from "../lib/permissions.js";
 import { queryForm } from "../lib/query.js";
 import { link, navigate } from "../lib/router.js";
+import { actionsTitle, table, td, tr } from "../lib/table.js";
 import { texts } from "../texts/leases.js";
 import { countdown, leaseLink, routeToKey, showHead, TimedView } from "./parts.js";
 
 export default class LeasesPage extends Component {
-  #about;
-  #mayWrite;
+  #mayWrite = mayWriteSome();
   #isRevoking = false;
   #status = new LiveStatus();
   #input = codeInput({ pattern: " *-?[0-9a-fA-F]{1,16} *", placeholder: texts.idForm, title: texts.idForm });
@@ -35,13 +34,6 @@ export default class LeasesPage extends Component {
   #problem = h("div");
   #content = h("div");
   #pager = h("div");
-
-  constructor(about) {
-    super();
-    this.#about = about;
-    this.#mayWrite = mayWriteSome(about);
-    this.className = "page";
-  }
 
   start() {
     const changes = () => ({ lease: this.#input.value.trim() });
@@ -95,18 +87,16 @@ export default class LeasesPage extends Component {
     const first = count
       ? keyLink(keys[0])
       : h("span", { class: "hint" }, texts.hiddenKeys[hidden] ?? texts.noKeys);
-    return h(
-      "tr",
-      {},
-      h("td", {}, leaseLink(id)),
-      h("td", {}, countdown(id)),
+    return tr(
+      td(leaseLink(id)),
+      td(countdown(id)),
       h(
         "td",
         { class: "keys" },
         first,
         count > 1 && [" ", h("span", { class: "hint" }, texts.andMore(count - 1))],
       ),
-      this.#mayWrite && h("td", {}, this.#mayRevoke({ keys, count, hidden }, true) && this.#revokeButton(id)),
+      this.#mayWrite && td(this.#mayRevoke({ keys, count, hidden }, true) && this.#revokeButton(id)),
     );
   }
 
@@ -115,13 +105,7 @@ export default class LeasesPage extends Component {
     const card = h("div", { class: "card stack" });
     const headings = keptElements(([id, mayRevoke]) => {
       const revoke = mayRevoke && this.#revokeButton(id);
-      return h(
-        "div",
-        { class: "bar" },
-        h("h3", {}, `${texts.lease} ${id}`),
-        h("span", { class: "gap" }),
-        revoke,
-      );
+      return bar(h("h3", {}, `${texts.lease} ${id}`), h("span", { class: "gap" }), revoke);
     });
     return ({ leases: [lease] }) => {
       if (!lease) return emptyState(texts.noSuchLease, h("p", {}, texts.whyNoSuchLease));
@@ -134,8 +118,8 @@ export default class LeasesPage extends Component {
 
   /** The user must be able to write all keys of a lease. A row has only the first, so it may leave that open. */
   #mayRevoke({ keys, count, hidden }, isRow = false) {
-    if (hidden === "denied" || (isRow && count > keys.length && !isRoot(this.#about))) return false;
-    const may = ({ head, size }) => (head.length < size ? mayWriteSome : mayWrite)(this.#about, head);
+    if (hidden === "denied" || (isRow && count > keys.length && !isRoot())) return false;
+    const may = ({ head, size }) => (head.length < size ? mayWriteSome : mayWrite)(head);
     return this.#mayWrite && keys.every(may);
   }
 
@@ -164,8 +148,6 @@ export default class LeasesPage extends Component {
   }
 }
 
-customElements.define("leases-page", LeasesPage);
-
 function keyLink(key) {
   return link(routeToKey(key), { class: "code" }, showHead(key));
 }
@@ -174,5 +156,5 @@ function keyList({ keys, count, hidden }, show) {
   if (hidden) return h("p", { class: "notice" }, texts.hiddenKeys[hidden]);
   const items = keys.map((key) => h("li", { class: "code" }, show(key)));
   const more = count > keys.length && h("li", { class: "hint" }, texts.andMore(count - keys.length));
-  return count > 0 && h("ul", { class: "lease-keys" }, items, more);
+  return count > 0 && h("ul", { class: "lease-keys unmarked" }, items, more);
 }

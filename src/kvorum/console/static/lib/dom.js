@@ -45,9 +45,9 @@ export function button(label, onclick, attributes = {}) {
   return h("button", { type: "button", onclick, ...attributes }, label);
 }
 
-/** Return a listener that ignores the second click of a double click, which may have hit a new button. */
-export function onFirstClick(handle) {
-  return ({ detail }) => detail < 2 && handle();
+/** Return a button that ignores the second click of a double click, which may have begun on another one. */
+export function firstClickButton(label, onclick, attributes) {
+  return button(label, ({ detail }) => detail < 2 && onclick(), attributes);
 }
 
 /** Return buttons of which one is pressed. `choices` are keys of `labels`. */
@@ -66,6 +66,11 @@ export function redraw(element, ...children) {
   const focused = element.contains(document.activeElement) && document.activeElement.getAttribute("name");
   fill(element, ...children);
   if (focused) element.querySelector(`[name="${CSS.escape(focused)}"]`)?.focus();
+}
+
+/** Return a line of items that wraps if it is too long. */
+export function bar(...items) {
+  return h("div", { class: "bar" }, ...items);
 }
 
 export function field(label, control) {
@@ -100,18 +105,6 @@ export function pageHeading(title, sentence, status, ...controls) {
   return h("div", { class: "bar page-heading" }, words, ...controls);
 }
 
-/** Return a table that scrolls sideways on a phone. A column is a title or a `th`. `body` is a `tbody`. */
-export function table(name, columns, body) {
-  const titles = columns.map((column) => (column instanceof Node ? column : h("th", {}, column)));
-  const content = h("table", {}, h("thead", {}, h("tr", {}, titles)), body);
-  return h("div", { class: "table", tabindex: 0, role: "group", "aria-label": name }, content);
-}
-
-/** Return the title of a column of buttons. Only a screen reader shows it. */
-export function actionsTitle() {
-  return h("th", {}, h("span", { class: "only-spoken" }, texts.rowActions));
-}
-
 /** Return an entry of a `dl`. */
 export function fact(name, value) {
   return h("div", {}, h("dt", {}, name), h("dd", {}, value));
@@ -124,11 +117,7 @@ export function openDialog(title, content, buttons, attributes = {}) {
     controller.abort();
     dialog.remove();
   };
-  const parts = [
-    h("h2", {}, title),
-    content,
-    h("div", { class: "bar" }, h("span", { class: "gap" }), buttons),
-  ];
+  const parts = [h("h2", {}, title), content, bar(h("span", { class: "gap" }), buttons)];
   const dialog = h("dialog", { "aria-label": title, onclose, ...attributes }, ...parts);
   document.body.append(dialog);
   dialog.showModal();
@@ -193,10 +182,11 @@ export function emptyState(title, ...more) {
 /** An element that works while it is in the document. `signal` ends its calls when it is removed. */
 export class Component extends HTMLElement {
   #controller;
+  #renewed;
 
   connectedCallback() {
     this.#controller = new AbortController();
-    this.start();
+    this.start?.();
   }
 
   disconnectedCallback() {
@@ -205,5 +195,12 @@ export class Component extends HTMLElement {
 
   get signal() {
     return this.#controller.signal;
+  }
+
+  /** Abort the last signal from this method, and return a new one, which also ends with `signal`. */
+  renewSignal() {
+    this.#renewed?.abort();
+    this.#renewed = new AbortController();
+    return AbortSignal.any([this.signal, this.#renewed.signal]);
   }
 }

@@ -1,6 +1,6 @@
 // The picture of a recording with its controls. It is the same for real members and for the simulator.
 
-import { Component, button, checkbox, fill, h, svg } from "../lib/dom.js";
+import { bar, button, checkbox, Component, fill, h, svg } from "../lib/dom.js";
 import { texts } from "../texts/raft.js";
 import { logLegend, logRows } from "./logs.js";
 import { NoteList } from "./notes.js";
@@ -52,13 +52,13 @@ export class RaftPicture extends Component {
   start() {
     const card = (name, ...children) => h("section", { class: `card ${name}` }, ...children);
     const heading = (title, hint) =>
-      h("div", { class: "card-title" }, h("h3", {}, title), h("p", { class: "hint" }, hint));
+      h("div", { class: "bar card-title" }, h("h3", {}, title), h("p", { class: "hint" }, hint));
     fill(
       this,
       card("transport", this.#controls(), this.#timeline.element),
       card(
         "stage",
-        h("div", { class: "card-title" }, this.#title, this.#majority),
+        h("div", { class: "bar card-title" }, this.#title, this.#majority),
         this.#ring.element,
         this.#brokenLinks,
         this.#caption,
@@ -93,9 +93,7 @@ export class RaftPicture extends Component {
         },
       );
     const onchange = ({ target }) => (player.showsHeartbeats = target.checked);
-    return h(
-      "div",
-      { class: "bar" },
+    return bar(
       h(
         "div",
         { class: "buttons" },

@@ -6,6 +6,7 @@ import { fromText, parseKey } from "../lib/bytes.js";
 import { button, codeInput, Component, errorBox, field, fill, h, pageHeading, redraw } from "../lib/dom.js";
 import { pager } from "../lib/lists.js";
 import { callPatiently } from "../lib/live.js";
+import { about } from "../lib/permissions.js";
 import { sleep } from "../lib/schedule.js";
 import { texts } from "../texts/users.js";
 import { AccessCheck } from "./check.js";
@@ -18,25 +19,16 @@ import { ROOT } from "./names.js";
 const TYPING_MS = 300;
 
 export default class UsersPage extends Component {
-  #about;
-  #check;
+  #check = new AccessCheck();
   /** The fields of the call, which choose the users, roles and ranges. */
   #chosen = {};
-  #loading = new AbortController();
   #badge = h("span");
   #age = new DataAge();
   #notice = h("div");
   #advice = h("div");
   #outcome = h("div", { "aria-live": "polite" });
   #isAsking = false;
-  #matrices = h("div", { class: "matrices" }, h("p", { class: "loading" }, texts.loading));
-
-  constructor(about) {
-    super();
-    this.#about = about;
-    this.#check = new AccessCheck(fromText(about.user));
-    this.className = "page";
-  }
+  #matrices = h("div", { class: "stack matrices" }, h("p", { class: "loading" }, texts.loading));
 
   start() {
     const reload = button(texts.reload, () => this.#load());
@@ -62,35 +54,27 @@ export default class UsersPage extends Component {
 
   async #load(changes = {}, delayMs = 0) {
     Object.assign(this.#chosen, changes);
-    this.#loading.abort();
-    this.#loading = new AbortController();
-    const signal = AbortSignal.any([this.signal, this.#loading.signal]);
+    const signal = this.renewSignal();
     this.#matrices.ariaBusy = "true";
     await sleep(delayMs, signal);
     const fail = (error) => {
       fill(this.#matrices, errorBox(error, error.kind === "denied" && button(texts.logIn, offerLogin)));
       this.#matrices.ariaBusy = "false";
     };
-    try {
-      const answer = await callPatiently("users", this.#chosen, signal, fail);
-      this.#draw(answer);
-      this.#age.show();
-      this.#matrices.ariaBusy = "false";
-      if (!answer.is_enabled) this.#advise(signal);
-    } catch (error) {
-      if (failure(error)) fail(error);
-    }
+    const answer = await callPatiently("users", this.#chosen, signal, fail);
+    if (!answer) return;
+    this.#draw(answer);
+    this.#age.show();
+    this.#matrices.ariaBusy = "false";
+    if (!answer.is_enabled) this.#advise(signal);
   }
 
   /** This asks all members, so the tables do not wait for it. */
   async #advise(signal) {
     const show = (found) => fill(this.#advice, adviceToEnable(found));
     const fail = () => show({ certificates: [], unchecked: 0, silent: [texts.allMembers] });
-    try {
-      show(await callPatiently("locked_out", {}, signal, fail));
-    } catch (error) {
-      if (failure(error)) fail();
-    }
+    const found = await callPatiently("locked_out", {}, signal, fail);
+    if (found) show(found);
   }
 
   #draw(answer) {
@@ -102,7 +86,7 @@ export default class UsersPage extends Component {
     if (is_enabled) fill(this.#advice);
     this.#check.refresh(users.map(({ name }) => name));
 
-    const run = may_change && !this.#about.read_only && ((dialog, subject) => this.#run(dialog, subject));
+    const run = may_change && !about.read_only && ((dialog, subject) => this.#run(dialog, subject));
     const action = (label, dialog, subject) =>
       run && button(label, () => run(dialog, subject), { name: label });
     const pages = (kind) =>
@@ -127,23 +111,16 @@ export default class UsersPage extends Component {
     if (this.#isAsking) return; // a second click while the preview loads
     this.#isAsking = true;
     fill(this.#outcome);
-    const { user } = this.#about;
-    const result = await dialog(subject, subject.user === fromText(user), user).catch(failure);
+    const result = await dialog(subject, subject.user === fromText(about.user)).catch(failure);
     this.#isAsking = false;
     if (result instanceof Error) fill(this.#outcome, errorBox(result));
-    else if (result) fill(this.#outcome, h("p", { class: "notice outcome" }, result));
+    else if (result) fill(this.#outcome, h("p", { class: "notice good outcome" }, result));
     if (result) this.#outcome.scrollIntoView({ block: "nearest" });
     await this.#load();
   }
 }
 
-customElements.define("users-page", UsersPage);
-
 function section(title, buttons, ...content) {
-  return h(
-    "section",
-    { class: "stack" },
-    h("div", { class: "bar" }, h("h3", {}, title), h("div", { class: "bar" }, buttons)),
-    ...content,
-  );
+  const heading = h("div", { class: "bar" }, h("h3", {}, title), h("div", { class: "bar" }, buttons));
+  return h("section", { class: "stack" }, heading, ...content);
 }

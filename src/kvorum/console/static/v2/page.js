@@ -2,9 +2,9 @@
 
 import { parseKey, showKey } from "../lib/bytes.js";
 import {
-  Component,
   button,
   codeInput,
+  Component,
   emptyState,
   errorBox,
   field,
@@ -16,6 +16,7 @@ import {
 } from "../lib/dom.js";
 import { mayDiscard } from "../lib/drafts.js";
 import { LiveStatus, follow } from "../lib/live.js";
+import { about } from "../lib/permissions.js";
 import { queryForm } from "../lib/query.js";
 import { texts } from "../texts/v2.js";
 import { ValueView } from "../values/value-view.js";
@@ -24,13 +25,11 @@ import { session } from "./session.js";
 import { NodeEditor, deleteNode } from "./writes.js";
 
 export default class V2Page extends Component {
-  #isReadOnly;
   #path = null;
   /** The last message about the path, or null. */
   #message = null;
   /** What `#content` shows, as a text to compare. */
   #shown = "";
-  #stream = new AbortController();
   #status = new LiveStatus();
   #pathInput = codeInput();
   #filter = codeInput({
@@ -40,7 +39,7 @@ export default class V2Page extends Component {
     onchange: () => this.#follow(),
   });
   #account = button("", () => (session.login.user ? this.#logIn({}) : this.#askForLogin()), {
-    class: "quiet",
+    class: "quiet one-line",
   });
   #problem = h("div", { class: "stack" });
   #login = h("div");
@@ -48,17 +47,11 @@ export default class V2Page extends Component {
   #content = h("div", { class: "stack" });
   #value;
 
-  constructor(about) {
-    super();
-    this.#isReadOnly = about.read_only;
-    session.continueFor(about.user);
-  }
-
   start() {
+    session.continueFor(about.user);
     const changes = () => ({ path: parseKey(this.#pathInput.value).replace(/^\/?/, "/") });
     const form = queryForm(texts.open, changes, field(texts.path, this.#pathInput));
     form.append(this.#account);
-    this.className = "page";
     fill(
       this,
       pageHeading(texts.pages.v2, texts.about, this.#status),
@@ -86,13 +79,11 @@ export default class V2Page extends Component {
   }
 
   #follow(offset = 0) {
-    this.#stream.abort();
-    this.#stream = new AbortController();
     const fields = { ...session.login, key: this.#path, filter: parseKey(this.#filter.value), offset };
-    const signal = AbortSignal.any([this.signal, this.#stream.signal]);
+    const signal = this.renewSignal();
     follow(
       "v2_node",
-      () => fields,
+      fields,
       (message) => this.#receive(message),
       this.#status,
       signal,
@@ -120,7 +111,7 @@ export default class V2Page extends Component {
   #fail(error) {
     this.#status.show("stopped");
     if (["unavailable", "offline"].includes(error.kind)) return fill(this.#problem, errorBox(error));
-    this.#stream.abort(); // another attempt would fail in the same way
+    this.renewSignal(); // this ends the stream, because another attempt would fail in the same way
     this.#message = null;
     this.#draw();
     fill(this.#bar);
@@ -168,7 +159,7 @@ export default class V2Page extends Component {
       ...(node.is_directory ? ["newKey", "newDirectory"] : ["edit"]).map(edit),
       ...(this.#path === "/" ? [] : [node.is_directory && edit("editTtl"), remove]),
     ];
-    return [node.is_directory && this.#filter, ...(this.#isReadOnly ? [] : writes)];
+    return [node.is_directory && this.#filter, ...(about.read_only ? [] : writes)];
   }
 
   #edit(kind) {
@@ -207,5 +198,3 @@ export default class V2Page extends Component {
     this.show({ path: this.#path });
   }
 }
-
-customElements.define("v2-page", V2Page);

@@ -3,7 +3,7 @@
 import { stream } from "../lib/api.js";
 import { parseKey, showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
-import { button, checkbox, codeInput, field, fill, h, warning } from "../lib/dom.js";
+import { bar, button, checkbox, codeInput, field, fill, h, warning } from "../lib/dom.js";
 import { mayDiscard } from "../lib/drafts.js";
 import { navigate } from "../lib/router.js";
 import { texts } from "../texts/v2.js";
@@ -22,6 +22,7 @@ export class NodeEditor extends HTMLElement {
   /** The newest message about the path. Its node becomes the base after a conflict. */
   #latest;
   #hadConflict = false;
+  #isReading = false;
   /** The value of the last review. It may be saved although its dialog has ended without a response. */
   #reviewed = null;
   #onclose;
@@ -50,9 +51,7 @@ export class NodeEditor extends HTMLElement {
       ],
       field(texts.ttlInput, this.#ttl),
       this.#problem,
-      h(
-        "div",
-        { class: "bar" },
+      bar(
         h("button", { class: "primary" }, texts.review),
         button(texts.cancel, async () => (await mayDiscard([this])) && this.#onclose()),
       ),
@@ -89,6 +88,7 @@ export class NodeEditor extends HTMLElement {
   async #placeOf(key) {
     const [open, reading] = [directoryPath(this.#path), new AbortController()];
     const usual = expiringDirectory(this.#path, this.#latest);
+    this.#isReading = true;
     try {
       for (let parent = parentOf(key); parent.length > open.length; parent = parentOf(parent)) {
         const fields = { ...session.login, key: parent };
@@ -99,11 +99,13 @@ export class NodeEditor extends HTMLElement {
       // The user may have a permission for only the new key.
     } finally {
       reading.abort();
+      this.#isReading = false;
     }
     return [open, usual];
   }
 
   async #review() {
+    if (this.#isReading) return; // a second click while the directories are read
     const [isNew, isDirectory, { value }] = [this.#isNew, this.#isDirectory, this.#input];
     if (value === null) return fill(this.#problem, warning(texts.invalidHex));
     if (isNew && !this.#latest.node) return fill(this.#problem, warning(texts.needsDirectory));
