@@ -65,7 +65,11 @@ function isNew({ key, digest }, digests) {
 }
 
 /** Return the content of a blob. Throws a CallError. */
-async function inBase64(blob) {
-  const bytes = await blob.bytes().catch((error) => Promise.reject(new CallError("file", error.message)));
-  return bytes.toBase64();
+function inBase64(blob) {
+  return new Promise((resolve, reject) => {
+    const reader = new FileReader();
+    reader.onload = () => resolve(reader.result.split(";base64,")[1] ?? "");
+    reader.onerror = () => reject(new CallError("file", reader.error.message));
+    reader.readAsDataURL(blob);
+  });
 }

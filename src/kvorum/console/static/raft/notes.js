@@ -17,7 +17,8 @@ export class NoteList {
     const { recording, position } = this.#player;
     const current = recording.notes.findLast(({ number }) => number <= position);
     const rows = recording.notes.map((note) => {
-      const row = this.#rows.getOrInsertComputed(note, () => this.#row(note));
+      if (!this.#rows.has(note)) this.#rows.set(note, this.#row(note));
+      const row = this.#rows.get(note);
       row.classList.toggle("ahead", note.number > position);
       row.classList.toggle("current", note.number === current?.number);
       row.firstChild.disabled = note.number < recording.first;

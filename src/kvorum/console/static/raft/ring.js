@@ -88,7 +88,8 @@ export class Ring {
   }
 
   #move(flight) {
-    const element = this.#dots.getOrInsertComputed(flight, dot);
+    if (!this.#dots.has(flight)) this.#dots.set(flight, dot(flight));
+    const element = this.#dots.get(flight);
     const { from, to } = flight;
     const progress = reducedMotion.matches ? 0.6 : flight.progress;
     const isCut = this.#isCut(from, to);

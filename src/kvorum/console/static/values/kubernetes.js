@@ -92,7 +92,7 @@ function message(bytes, fields, budget, depth = 0) {
     if (--budget.fields < 0) throw new WireError();
     const field = fields?.get(number);
     if (field && attempt(budget, () => addField(object, field, content, budget))) continue;
-    unknown.getOrInsert(number, []).push(guess(content, budget, depth + 1));
+    memberOf(unknown, number, []).push(guess(content, budget, depth + 1));
   }
   for (const [number, values] of unknown) object.set(number, values.length > 1 ? values : values[0]);
   return object;
@@ -110,11 +110,16 @@ function addField(object, { name, isKept, shape, type, path }, content, budget) 
   const read = SIMPLE[type] ?? ((bytes) => message(bytes, MESSAGES.get(path), budget));
   const [, key = "", item = ""] = shape === "{}" ? parts(content, 2) : [null, "", content];
   const value = read(item);
-  if (shape === "{}") object.getOrInsert(name, new Map()).set(SIMPLE[""](key), value);
-  else if (shape === "[]") object.getOrInsert(name, []).push(value);
+  if (shape === "{}") memberOf(object, name, new Map()).set(SIMPLE[""](key), value);
+  else if (shape === "[]") memberOf(object, name, []).push(value);
   else if (!name) value.forEach((member, inner) => object.set(inner, member));
   else if (isKept || (value && value.size !== 0)) object.set(name, value); // Go also writes unset fields
   return object;
+}
+
+function memberOf(object, name, empty) {
+  if (!object.has(name)) object.set(name, empty);
+  return object.get(name);
 }
 
 /** Return an unknown field as a number, a text, a message or bytes. */
