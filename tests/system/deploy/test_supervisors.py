@@ -119,8 +119,7 @@ def pausing(directory, module):
     "command", ["kvorum", "kvorum gateway", "kvorum grpc-proxy", "kvorumctl", "kvorumutl"]
 )
 def test_sigterm_ends_the_imports(supervise, tmp_path, command):
-    imported = "unicodedata" if command == "kvorumctl" else "dataclasses"
-    paused, (program, *words) = pausing(tmp_path, imported), command.split()
+    paused, (program, *words) = pausing(tmp_path, "contextlib"), command.split()
     server = supervise([BIN / program, *words, "--help"], PYTHONPATH=str(tmp_path))
     wait_until(paused.exists, "the import", 60)
     assert not server.has_told("READY=1")

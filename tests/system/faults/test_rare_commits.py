@@ -1,12 +1,20 @@
 """Writes that the database has not committed yet count everywhere, and their loss from the log is noticed."""
 
+import shutil
+import subprocess
+import sys
+import time
 import urllib.request
+from pathlib import Path
 
 import pytest
 
+from kvorum.config.sources import load
+from kvorum.member.start.bootstrap import Bootstrap
 from kvorum.server.checks.log_note import LogNote, read_note, write_note
 from kvorum.storage import layout
 from kvorum.storage.wal.expected import LogEnd
+from kvorum.telemetry.logging import Logger
 from tests.support import process
 from tests.support.client import Client
 from tests.support.waiting import wait_until
@@ -36,6 +44,32 @@ def test_a_lost_end_of_the_log_is_no_torn_write_although_the_database_lacks_it(s
         file.seek(len(VALUE) // 2)
         file.write(bytes(2 * len(VALUE)))
     assert "that were synced are lost" in refusal(member)
+
+
+def utl(*words):
+    command = [str(Path(sys.executable).with_name("kvorumutl")), *map(str, words)]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize("then", ["a start that ends before the replay", "a defragmentation"])
+def test_a_database_without_its_separate_log_still_counts_as_crashed(then, start_member, tmp_path):
+    member = start_member(process.kvorum(), flags=[NEVER, f"--wal-dir={tmp_path / 'log'}"])
+    member.stop()
+    member.start()
+    with Client(member.endpoint) as client:
+        client.put(b"acknowledged", b"only in the log")
+    member.kill()
+    if then == "a defragmentation":
+        assert utl("defrag", f"--data-dir={member.data_dir}").returncode == 0
+    else:
+        log = Logger([])
+        config = load([f"--data-dir={member.data_dir}", f"--wal-dir={tmp_path / 'log'}"], {}, log)
+        Bootstrap(config, log, clock=time.monotonic).open().close()
+    shutil.rmtree(tmp_path / "log")
+    done = utl("snapshot", "status", member.data_dir / "member/snap/db")
+    assert (done.returncode, "may lack its last writes" in done.stderr) == (1, True)
+    places = f"--wal-dir={tmp_path / 'log'}", f"--out={tmp_path / 'a'}", f"--out-wal-dir={tmp_path / 'b'}"
+    assert utl("repair", member.data_dir, *places, "--yes").returncode == 0
 
 
 def test_a_new_end_from_an_earlier_release_replaces_that_of_a_running_member(tmp_path):

@@ -22,6 +22,7 @@ from kvorum.member.start.bootstrap import OpenedFiles
 from kvorum.member.start.catch_up_check import changes_in
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, Entry
+from kvorum.server.checks.log_note import note_if_crashed
 from kvorum.server.checks.state_hash import hash_tables
 from kvorum.storage.damage import DamageError
 from kvorum.storage.mvcc.errors import BackendError
@@ -167,6 +168,7 @@ def describe_remains(process: PeerStatus, config: Config, records: MemberRecords
             )
     with suppress(*_UNREADABLE):
         if is_lmdb_file(str(config.database_path)):
+            note_if_crashed(str(config.database_path))
             store = Store.open(str(config.database_path), clock=float, read_only=True, with_keys=False)
             try:
                 committed = max(committed, store.applied.index)

@@ -37,7 +37,7 @@ from kvorum.raft.types import EMPTY_SNAPSHOT, ConfState, Snapshot, SnapshotMetad
 from kvorum.runtime import failpoint
 from kvorum.runtime.memory import MemoryBudget
 from kvorum.server.checks.log_check import OTHER_CLUSTER, find_mismatch
-from kvorum.server.checks.log_note import LogNote, place_of, read_note, update_note
+from kvorum.server.checks.log_note import LogNote, note_if_crashed, place_of, read_note, update_note
 from kvorum.storage.damage import RESTORE_REMEDY, DamageError, without_remedy
 from kvorum.storage.mvcc.lmdb.files import check_format
 from kvorum.storage.mvcc.store import Store
@@ -154,6 +154,7 @@ class OpenedFiles:
     lock: DirectoryLock
     snapshot_index: int
     disk_metrics: DiskMetrics
+    last_index_at_start: int = 0
     peer_gate: PeerGate = field(default_factory=PeerGate)
 
     def close(self) -> None:
@@ -164,8 +165,10 @@ class OpenedFiles:
             self.store.close()
 
     def _close_log(self) -> None:
+        # After a stop during the replay, the database alone would lack acknowledged writes.
+        has_replayed = self.store.applied.index >= min(self.last_index_at_start, self.raft.last_index)
         if (end := self.wal.close()) is not None:
-            update_note(self.store.backend.path, end=end)
+            update_note(self.store.backend.path, end=end, is_final=has_replayed)
 
 
 @final
@@ -233,6 +236,7 @@ class Bootstrap:
             make_private(str(config.snap_path), self._log, synced=synced)
             check_format(str(config.database_path))
             self.place = place_of(config.wal_path, config.member_path)
+            note_if_crashed(str(config.database_path))
             self._note = read_note(str(config.database_path))
             try:
                 parts = self._restart(lock) if self.has_data else self._start_new(lock, joined)
@@ -464,6 +468,7 @@ class Bootstrap:
             lock,
             snapshot.metadata.index,
             self._disk_metrics,
+            raft.last_index,
         )
 
     def _force(

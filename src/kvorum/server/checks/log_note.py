@@ -20,6 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from kvorum.storage.mvcc.sync_record import has_record
 from kvorum.storage.own_directory import is_replaced
 from kvorum.storage.wal.expected import LogEnd
 
@@ -68,13 +69,20 @@ def read_note(database: str) -> LogNote:
     return LogNote(place.rstrip(b"\0").decode(), LogEnd(metadata, sequence, offset), is_final)
 
 
-def update_note(database: str, *, place: str = "", end: LogEnd | None = None) -> None:
+def update_note(database: str, *, place: str = "", end: LogEnd | None = None, is_final: bool = True) -> None:
     """Change a part of the note. A failure is ignored: the database's own writes report a failing disk."""
     old = read_note(database)
-    new = LogNote(place or old.place, end or old.least, end is not None or old.is_final)
+    new = LogNote(place or old.place, end or old.least, is_final and (end is not None or old.is_final))
     if new != old and not is_replaced(database):
         with suppress(OSError), open(database, "r+b", buffering=0) as file:
             write_note(file.fileno(), new)
+
+
+def note_if_crashed(database: str) -> None:
+    """Keep the fact that a member has crashed, because opening its database removes the sync record."""
+    with suppress(OSError):
+        if os.path.isfile(database) and has_record(database):
+            update_note(database, is_final=False)
 
 
 def write_note(database: int, note: LogNote) -> None:

@@ -8,16 +8,14 @@ from pathlib import Path
 from typing import Final
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
-from kvorum.base.presence import is_file, matching
+from kvorum.base.presence import matching
 from kvorum.member.migrate.import_etcd_member import is_etcd_member
 from kvorum.member.migrate.member_folders import MemberFolders, reading_store
 from kvorum.runtime.system.file_sync import sync_path
-from kvorum.server.checks.log_note import place_of, read_note, update_note
-from kvorum.storage import layout
+from kvorum.server.checks.log_note import note_if_crashed, place_of, read_note, update_note
 from kvorum.storage.lock_files import lock_path
 from kvorum.storage.mvcc.lmdb.files import CommittedReader
 from kvorum.storage.mvcc.maintenance.hash import HashKvResult
-from kvorum.storage.mvcc.sync_record import has_record
 from kvorum.storage.ownership import hand_over
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.import_bbolt import import_database
@@ -59,10 +57,9 @@ def defragment(data: DataDir) -> tuple[int, int]:
         WalLockedError: The member is running.
         BackendError, OSError: The disk failed or is full. The database is unchanged.
     """
-    own = layout.database_file(data.snap)
-    has_crashed = is_file(own) and has_record(str(own))
     with data.locked():
         path = str(data.require_database())
+        note_if_crashed(path)
         note = read_note(path)
         has_log = note.place in ("", place_of(data.wal, data.member)) and matching(data.wal, "*.wal")
         if has_log or data.wal_dir:  # a separate log need not be named, because it stays as it is
@@ -74,8 +71,7 @@ def defragment(data: DataDir) -> tuple[int, int]:
         try:
             with CommittedReader(path, INITIAL_MAP_BYTES, None) as view:
                 view.copy_to(str(copy))
-            # ``with_its_log`` would take the end of an earlier run for the sign of a clean stop.
-            update_note(str(copy), place=note.place, end=None if has_crashed else note.end)
+            update_note(str(copy), place=note.place, end=note.least, is_final=note.is_final)
             sync_path(copy)
             hand_over(copy, before)
             copy.rename(path)

@@ -142,7 +142,7 @@ class Repair:
                 f" Without a backup, copy {source} out of the directory, and restore the copy with `kvorumutl"
                 " snapshot restore --skip-hash-check`; it may lack the last writes"
             )
-        if not segments and (note.place != place_of(data.wal, data.member) or not note.end.metadata):
+        if not segments and (note.place != place_of(data.wal, data.member) or not note.least.metadata):
             raise DataDirError(
                 f"there is no log in {data.wal}: give the member's --wal-dir. If the whole log is lost:"
                 f" {self._remedy}"
