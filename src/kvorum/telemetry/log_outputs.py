@@ -51,7 +51,7 @@ ROTATION_NEEDS_FILE: Final = (
 )
 _PRIORITIES: Final = {DEBUG: 7, INFO: 6, WARN: 4, ERROR: 3}  # syslog(3); panic and fatal are 2 (critical)
 _STAMP: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{3}"
-_APPEND: Final = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
+_APPEND: Final = os.O_WRONLY | os.O_APPEND | os.O_CREAT
 _ROTATED_MODE: Final = 0o600
 _GZIP_LEVEL: Final = 6
 """Go's default. Python's is 9, which takes half a second for a megabyte of some texts."""

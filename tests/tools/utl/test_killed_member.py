@@ -173,7 +173,10 @@ def test_a_log_that_has_lost_the_end_of_its_last_stop(stopped, run):
         os.pwrite(file.fileno(), bytes(1 << 16), len(file.read(1 << 16).rstrip(b"\0")) - 3)
     for command in (*COMMANDS, *CHECKING):
         done = run(command, stopped.root)
-        assert (done.status, "at the last stop" in done.stdout + done.stderr) == (1, True), (command, done)
+        assert (done.status, "that were synced are lost" in done.stdout + done.stderr) == (1, True), (
+            command,
+            done,
+        )
 
 
 def test_a_member_that_knows_of_a_lost_log(root, run, keys_of):

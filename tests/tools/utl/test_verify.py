@@ -81,7 +81,9 @@ def test_a_last_record_that_was_synced_is_not_taken_for_a_torn_one(stopped: Stop
     os.truncate(path, len(data.rstrip(b"\0")) - 3)
     assert "has cut a record" in findings(kvorumutl("verify", stopped.root, "-w", "json"))[0]["problem"]
     os.truncate(path, len(data))
-    assert "at the last stop" in findings(kvorumutl("verify", stopped.root, "-w", "json"))[0]["problem"]
+    assert (
+        "that were synced are lost" in findings(kvorumutl("verify", stopped.root, "-w", "json"))[0]["problem"]
+    )
 
 
 def test_no_log(stopped: Stopped, kvorumutl: Run) -> None:
