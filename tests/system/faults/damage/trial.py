@@ -22,6 +22,8 @@ from tests.tools.utl.repair.conftest import database_of
 
 _BLOCKED_SECONDS = 1
 """The timeout of each request to a member that may never answer."""
+_CRASHES = signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT
+"""How LMDB can end a running member (docs/reference/files.md). Its next start then checks the file."""
 _COVERING = {"leases": {"lease"}, "v2": {"v2"}, "members": {"metadata"}}
 """The kinds of losses that announce any difference in a view."""
 _NAMING = {"keys": {"key", "doubtful key", "doubtful range"}, "users": {"user"}, "roles": {"role"}}
@@ -117,8 +119,10 @@ class Trial:
         self.steps.append(f"running: {'refused' if errors else 'right'}")
         if may_block:
             member.kill()
-        elif member.stop() == -signal.SIGTERM:
+        elif (status := member.stop()) == -signal.SIGTERM:
             assert not unclear, unclear
+        elif -status in _CRASHES and path == database_of(self._root):
+            assert "Fatal Python error" in member.log_tail(1000), "it prints its stacks"
         else:
             self._check_exit()
 
