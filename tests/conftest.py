@@ -105,11 +105,6 @@ def pytest_itemcollected(item: pytest.Item) -> None:
             item.add_marker(marker)
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Begin with the tests that take minutes, so that no worker still runs one when the others are done."""
-    items.sort(key=lambda item: item.get_closest_marker("first") is None)
-
-
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Leave out a test that cannot work with compiled modules."""
     if item.get_closest_marker("interpreted"):

@@ -116,7 +116,6 @@ def _unreached(registered, called):
     return sorted(routes - reached)
 
 
-@pytest.mark.first
 @pytest.mark.timeout(1200)
 def test_no_kind_of_request_leaves_memory_allocated(tmp_path):
     with ExitStack() as stack:
