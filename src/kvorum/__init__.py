@@ -10,7 +10,7 @@ import os
 import re
 import sys
 
-__version__ = "0.5.0.dev0"
+__version__ = "0.5.0"
 """The version of all packages. After you change it, run ``python scripts/version.py record``."""
 
 _ASKED = os.environ.get("KVORUM_ETCD_VERSION", "")
