@@ -249,7 +249,10 @@ class SimulatedArchive:
             with suppress(ArchiveError):
                 entry = moments.find(timeline, Target(time_ms=time_ms)).target.entry
                 jumps = [one.position.mark.entry for one in steps if one.from_ms <= time_ms < one.to_ms]
-                places = crossings(times, time_ms, {bisect_right(entries, one) - 1 for one in jumps})
+                skipped = {bisect_right(entries, one) - 1 for one in jumps}
+                if -1 in skipped:  # the time in the snapshot's name may not show that step yet
+                    skipped.add(0)
+                places = crossings(times, time_ms, skipped)
                 revisions = {self._revisions[entries[at]] for at in places if at >= 0}
                 if revisions - {self._revisions[entry]}:
                     raise ViolationError(CHECKER, f"{time_ms} ms gives entry {entry}, not one of {revisions}")
