@@ -150,9 +150,9 @@ def last_deb(target):
         echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
         apt-get update
         apt-get install -y --no-install-recommends build-essential debhelper python3-dev python3-venv
-        cd ~/kvorum; make deb
     """
     _inside(root, script)
+    run_online(root, "cd ~/kvorum; make deb")
     _run("mv", *root.glob("root/kvorum/dist/*.deb"), target)
     shutil.rmtree(root)
 
