@@ -36,7 +36,7 @@ def run(*words: str | Path, cwd: Path = ROOT, **extra: str) -> str:
     environment = clean_environment(extra)
     environment.pop("PYTHONPATH", None)
     done = subprocess.run(words, cwd=cwd, env=environment, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, (words, done.stdout, done.stderr)
+    assert done.returncode == 0, f"{words}\n{done.stdout}\n{done.stderr}"
     return done.stdout
 
 
