@@ -42,6 +42,9 @@ class _Holder(_User):
 class Library(_Holder):
     """One client for each check, so that a call does not get a new token for the renewals."""
 
+    def prepare(self):
+        self._disaster.client.put(self._key, "first")  # a driver's get fails without the key
+
     def start(self):
         self._driver = Driver(self._disaster.start(self.name, *self._program))
         for client in "caller", "holder":
