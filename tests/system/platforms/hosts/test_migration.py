@@ -203,5 +203,5 @@ def test_the_backup_guide_restores_a_converted_member(hosts, template):
     convert(hosts, host)
     host.run("etcdctl put /app/colour green && etcdctl snapshot save backup.db && etcdctl del /app/colour")
     steps = sections(guide)["Restore a snapshot file"]
-    hosts.follow(guide, steps.replace("[all]#", "[host1]#").replace("# scp ", "# true "))
+    hosts.follow(guide, steps.replace("[all]#", "[host1]#").replace("do scp ", "do true "))
     assert host.run("etcdctl get greeting --print-value-only") == "hello"
