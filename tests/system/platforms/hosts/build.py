@@ -98,7 +98,7 @@ def guest(target):
         echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
         apt-get update
         apt-get install -y --no-install-recommends systemd-sysv dbus linux-image-cloud-amd64 zstd procps \
-          openssh-server iproute2 curl jq openssl nfs-kernel-server prometheus \
+          openssh-server iproute2 curl jq openssl ca-certificates nfs-kernel-server prometheus \
           docker.io containerd containernetworking-plugins
         apt-get clean
         systemctl enable systemd-networkd
