@@ -11,6 +11,7 @@ from tests.support.waiting import wait_until
 from tests.system.platforms.hosts.build import ADDRESSES, CACHE, FILES
 
 PATIENCE_SECONDS = 900
+_SHELL = "ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s bash"
 _END = b"\0end "
 # Without random addresses, QEMU can reuse the code that it has translated for another process.
 _KERNEL = (
@@ -77,7 +78,7 @@ class Guest(ExitStack):
         """Begin a command in the shell, which keeps its variables until the next boot."""
         if self._shell is None:
             wait_for(self._has_booted, f"the boot of {self.name}")
-            self._shell = subprocess.Popen(self._ssh("bash"), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            self._shell = subprocess.Popen(self._ssh(_SHELL), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self._shell.stdin.write(
             f"eval {shlex.quote(command)} 2>&1 </dev/null; printf '\\0end %3d' $?\n".encode()
         )
