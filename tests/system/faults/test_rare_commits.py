@@ -7,6 +7,7 @@ import time
 import urllib.request
 from pathlib import Path
 
+import grpc
 import pytest
 
 from kvorum.config.sources import load
@@ -17,6 +18,7 @@ from kvorum.storage.wal.expected import LogEnd
 from kvorum.telemetry.logging import Logger
 from tests.support import process
 from tests.support.client import Client
+from tests.support.cluster import forming
 from tests.support.waiting import wait_until
 from tests.system.faults.test_disk import refusal
 
@@ -70,6 +72,45 @@ def test_a_database_without_its_separate_log_still_counts_as_crashed(then, start
     assert (done.returncode, "may lack its last writes" in done.stderr) == (1, True)
     places = f"--wal-dir={tmp_path / 'log'}", f"--out={tmp_path / 'a'}", f"--out-wal-dir={tmp_path / 'b'}"
     assert utl("repair", member.data_dir, *places, "--yes").returncode == 0
+
+
+def test_an_orderly_stop_with_writes_that_are_only_in_the_log_counts_as_a_crash(tmp_path):
+    """The member does not know whether they are committed, but another one may have acknowledged them."""
+
+    def leave_a_write_in_the_log():
+        cluster.heal()
+        leader = cluster.wait_leader()
+        next(member for member in cluster.members if member is not leader).pause()
+        with cluster.fresh_client(leader, 1.0) as client, pytest.raises(grpc.RpcError):
+            client.put(b"key", VALUE)
+        leader.stop()
+        segments = leader.data_dir.glob("member/wal/*.wal")
+        return leader if any(VALUE in segment.read_bytes() for segment in segments) else None
+
+    with forming(tmp_path, [process.kvorum()] * 2) as cluster:
+        member = wait_until(leave_a_write_in_the_log, "a proposal before the leader steps down", 120)
+    shutil.rmtree(member.data_dir / "member/wal")
+    done = utl("snapshot", "status", member.data_dir / "member/snap/db")
+    assert (done.returncode, "may lack its last writes" in done.stderr) == (1, True)
+
+
+def test_the_databases_of_a_quiet_cluster_need_no_log_after_an_orderly_stop(tmp_path):
+    with forming(tmp_path, [process.kvorum()] * 3, [NEVER]) as cluster:
+        leader = cluster.wait_leader()
+        cluster.client(leader).put(b"key", b"value")
+        for member in cluster.members:
+            assert cluster.client(member).get(b"key") == b"value"
+        for member in sorted(cluster.members, key=lambda member: member is not leader):
+            member.stop()  # a new leader adds an empty entry, which the others may not apply any more
+            shutil.rmtree(member.data_dir / "member/wal")
+            assert utl("snapshot", "status", member.data_dir / "member/snap/db").returncode == 0
+
+
+def test_verify_asks_for_the_separate_log_before_it_advises_a_repair(start_member, tmp_path):
+    member = start_member(process.kvorum(), flags=[f"--wal-dir={tmp_path / 'log'}"])
+    member.stop()
+    done = utl("verify", member.data_dir)
+    assert (done.returncode, "check --wal-dir" in done.stdout + done.stderr) == (1, True)
 
 
 def test_a_new_end_from_an_earlier_release_replaces_that_of_a_running_member(tmp_path):

@@ -154,7 +154,6 @@ class OpenedFiles:
     lock: DirectoryLock
     snapshot_index: int
     disk_metrics: DiskMetrics
-    last_index_at_start: int = 0
     peer_gate: PeerGate = field(default_factory=PeerGate)
 
     def close(self) -> None:
@@ -165,10 +164,11 @@ class OpenedFiles:
             self.store.close()
 
     def _close_log(self) -> None:
-        # After a stop during the replay, the database alone would lack acknowledged writes.
-        has_replayed = self.store.applied.index >= min(self.last_index_at_start, self.raft.last_index)
+        # Any write that is only in the log may have been acknowledged, before a crash or by another member.
+        raft, applied = self.raft, self.store.applied.index
+        lacks_writes = applied + 1 < raft.first_index or any(one.data for one in raft.entries_after(applied))
         if (end := self.wal.close()) is not None:
-            update_note(self.store.backend.path, end=end, is_final=has_replayed)
+            update_note(self.store.backend.path, end=end, is_final=not lacks_writes)
 
 
 @final
@@ -468,7 +468,6 @@ class Bootstrap:
             lock,
             snapshot.metadata.index,
             self._disk_metrics,
-            raft.last_index,
         )
 
     def _force(

@@ -38,7 +38,7 @@ class LogNote(NamedTuple):
     least: LogEnd = LogEnd()
     """A position up to which the log was durable."""
     is_final: bool = True
-    """Whether the member has stopped there in order."""
+    """Whether the member has stopped there in order, and the database has all writes of the log."""
 
     @property
     def end(self) -> LogEnd:

@@ -118,7 +118,8 @@ def _log(data: DataDir, findings: list[FileFault]) -> tuple[int, int]:
     except CorruptWalError as error:
         findings.append(_in_segment(error))
     except WalError as error:
-        findings.append(FileFault(folder, without_remedy(error), REMEDY))
+        remedy = REMEDY if checked_folders(data).segments() else TOGETHER_REMEDY
+        findings.append(FileFault(folder, without_remedy(error), remedy))
     except PermissionError:
         raise
     except OSError as error:
