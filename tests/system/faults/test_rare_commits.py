@@ -106,11 +106,16 @@ def test_the_databases_of_a_quiet_cluster_need_no_log_after_an_orderly_stop(tmp_
             assert utl("snapshot", "status", member.data_dir / "member/snap/db").returncode == 0
 
 
-def test_verify_asks_for_the_separate_log_before_it_advises_a_repair(start_member, tmp_path):
+@pytest.mark.parametrize("has_old_log", [False, True])
+def test_verify_asks_for_the_separate_log_before_it_advises_a_repair(has_old_log, start_member, tmp_path):
     member = start_member(process.kvorum(), flags=[f"--wal-dir={tmp_path / 'log'}"])
+    if has_old_log:
+        member.stop()
+        shutil.copytree(tmp_path / "log", member.data_dir / "member/wal")
+        member.start()
     member.stop()
     done = utl("verify", member.data_dir)
-    assert (done.returncode, "check --wal-dir" in done.stdout + done.stderr) == (1, True)
+    assert (done.returncode, "check --wal-dir" in done.stderr) == (1, True)
 
 
 def test_a_new_end_from_an_earlier_release_replaces_that_of_a_running_member(tmp_path):

@@ -57,7 +57,7 @@ lazy from kvorum.tools.utl.repair.command import repair_options, run_repair
 lazy from kvorum.tools.utl.reservation import describe, reserving
 lazy from kvorum.tools.utl.setup import recovery
 lazy from kvorum.tools.utl.status import read_status
-lazy from kvorum.tools.utl.stopped_member import check_log_alone, stopped_member
+lazy from kvorum.tools.utl.stopped_member import check_log_alone, check_place, stopped_member
 lazy from kvorum.tools.utl.verify import verify_data_dir
 
 type Words = Sequence[str]
@@ -231,6 +231,11 @@ def _verify(words: Words, params: Params) -> int:
     if exists(mark := data.member / layout.RETIRED_FILE):
         note = f"{mark} says why the member has given up these files; even intact ones may be out of date"
         print(f"note: {note}", file=sys.stderr)
+    if result.findings:
+        try:
+            check_place(data)
+        except DataDirError as error:
+            print(f"before any repair: {error}", file=sys.stderr)
     if as_json:
         print(json.dumps(asdict(result)))
         return 1 if result.findings else 0

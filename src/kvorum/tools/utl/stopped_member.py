@@ -124,7 +124,7 @@ def stopped_member(data: DataDir, folder: Path | None = None) -> Iterator[Stoppe
         BackendError, WalError, OSError: A file is damaged, or the disk failed.
     """
     with data.stopped(), ExitStack() as stack:
-        _check_place(data)
+        check_place(data)
         source = data
         if data.member == layout.converted_folder(data.root):
             check_unchanged(MemberFolders.of(data.root, data.wal_dir), data.member)
@@ -144,7 +144,7 @@ def checked_folders(data: DataDir) -> MemberFolders:
 
 def checked_log(data: DataDir, store: Store) -> MemberLog:
     """Return the log of a Kvorum member. Raises DataDirError or WalError unless it completes the database."""
-    _check_place(data)
+    check_place(data)
     log = checked_folders(data).read_log()
     if mismatch := find_mismatch(store, log.metadata.NodeID, log.snapshot.metadata, log.entries):
         raise _misfit(data, mismatch)
@@ -153,7 +153,7 @@ def checked_log(data: DataDir, store: Store) -> MemberLog:
 
 def check_log_alone(data: DataDir) -> None:
     """Raise DataDirError or WalError if a log has lost its end. The database may be missing or damaged."""
-    _check_place(data)
+    check_place(data)
     last = checked_folders(data).read_log_by_markers().last_index
     try:
         is_ahead = not awaits_install(str(layout.database_file(data.snap)), last + 1)
@@ -187,7 +187,7 @@ def _misfit(data: DataDir, mismatch: str) -> DataDirError:
     )
 
 
-def _check_place(data: DataDir) -> None:
+def check_place(data: DataDir) -> None:
     """Refuse a missing log, and one that the member has left behind when it got a ``--wal-dir``."""
     noted = read_note(str(layout.database_file(data.snap))).place
     is_left_behind = (

@@ -118,8 +118,7 @@ def _log(data: DataDir, findings: list[FileFault]) -> tuple[int, int]:
     except CorruptWalError as error:
         findings.append(_in_segment(error))
     except WalError as error:
-        remedy = REMEDY if checked_folders(data).segments() else TOGETHER_REMEDY
-        findings.append(FileFault(folder, without_remedy(error), remedy))
+        findings.append(FileFault(folder, without_remedy(error), REMEDY))
     except PermissionError:
         raise
     except OSError as error:
