@@ -92,6 +92,7 @@ def test_an_orderly_stop_with_writes_that_are_only_in_the_log_counts_as_a_crash(
     shutil.rmtree(member.data_dir / "member/wal")
     done = utl("snapshot", "status", member.data_dir / "member/snap/db")
     assert (done.returncode, "may lack its last writes" in done.stderr) == (1, True)
+    assert "kvorumutl backup --wal-dir" in done.stderr
 
 
 def test_the_databases_of_a_quiet_cluster_need_no_log_after_an_orderly_stop(tmp_path):

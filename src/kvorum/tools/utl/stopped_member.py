@@ -226,8 +226,9 @@ def with_its_log(data: DataDir, folder: Path | None = None) -> Iterator[Path]:
             raise DataDirError(f"{error}, or use `kvorumctl snapshot save`") from None
         except (DataDirError, TakeoverError, WalError) as error:
             raise DataDirError(
-                f"{error}. `kvorumutl backup` reads a separate log. To use {own} alone, and lose any writes"
-                " that are only in the log, copy it out of the directory first"
+                f"{error}. This command cannot read a separate log, but `kvorumutl backup --wal-dir` can. To"
+                f" use {own} alone, and lose any writes that are only in the log, copy it out of the"
+                " directory first"
             ) from None
         yield own if is_whole else copy
 
