@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 import time
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from fnmatch import fnmatchcase
 
 from tests.release_runner import needs
@@ -132,29 +132,49 @@ def results_folder(root, kind):
 
 def run_logged(command, root, log, lock, seconds=None):
     """Run a command with its output in a file. Returns its status, or raises TimeoutExpired after a hang."""
-    with (
-        log.open("wb") as output,
-        subprocess.Popen(
-            command,
-            cwd=root,
-            env=outside_make() | {"CI": "true"},  # a stage must not pass by leaving tests out
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            process_group=0,
-            pass_fds=[lock],
-        ) as process,
-    ):
+    with log.open("wb") as output, ExitStack() as cleanup:
+        with _interrupts_deferred():  # Popen leaves its child running if it is interrupted itself
+            process = subprocess.Popen(
+                command,
+                cwd=root,
+                env=outside_make() | {"CI": "true"},  # a stage must not pass by leaving tests out
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                process_group=0,
+                pass_fds=[lock],
+            )
+            cleanup.callback(_end, process)
+        status = process.wait(seconds)
+        cleanup.pop_all()
+        return status
+
+
+@contextmanager
+def _interrupts_deferred():
+    """Raise KeyboardInterrupt only after the block. A signal mask would not do, as children inherit it."""
+    received = []
+    numbers = [each for each in signal.Signals if signal.getsignal(each) is signal.default_int_handler]
+    for number in numbers:
+        signal.signal(number, lambda number, _: received.append(number))
+    try:
+        yield
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.default_int_handler)
+    if received:
+        raise KeyboardInterrupt
+
+
+def _end(process):
+    """Interrupt a process group, so that the tests stop their members, and kill it after a minute."""
+    with suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGINT)
         try:
-            return process.wait(seconds)
-        except KeyboardInterrupt, subprocess.TimeoutExpired:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGINT)  # so that the tests stop their members
-                try:
-                    process.wait(60)
-                except subprocess.TimeoutExpired:
-                    os.killpg(process.pid, signal.SIGKILL)
-            raise
+            process.wait(60)
+        except subprocess.TimeoutExpired:
+            os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
 
 
 def print_table(rows, copy):

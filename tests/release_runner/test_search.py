@@ -3,6 +3,7 @@
 import re
 import signal
 import subprocess
+import sys
 
 import pytest
 
@@ -33,6 +34,23 @@ def test_the_suites_take_turns_and_no_seed_is_used_twice(root, interruptible):
     turns = [Turn("many", "echo {seed}-{last} >>runs", seeds=5), Turn("once", "echo once >>runs")]
     search([*turns, INTERRUPT_AT_SEED_12], root, minutes=10, seed=10)
     assert (root / "runs").read_text().split() == ["10-14", "once", "15-19", "20-24"]
+
+
+def test_an_interrupt_during_the_start_of_a_turn_ends_that_turn(root, interruptible):
+    started = []
+
+    def interrupt_the_start(frame, event, _):
+        is_start = event == "return" and frame.f_code is subprocess.Popen.__init__.__code__
+        if is_start and frame.f_locals["self"].args[0] == "bash":
+            started.append(frame.f_locals["self"])
+            signal.raise_signal(signal.SIGINT)
+
+    sys.setprofile(interrupt_the_start)
+    try:
+        assert search([Turn("endless", "exec sleep 30")], root, minutes=10, seed=1) == 1
+    finally:
+        sys.setprofile(None)
+    assert [process.returncode for process in started] == [-signal.SIGINT]
 
 
 def test_the_search_ends_when_its_time_is_up(root):
