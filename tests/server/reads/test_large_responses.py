@@ -236,8 +236,9 @@ def test_applied_deletes_are_not_refused_on_a_full_connection(inside, client, mo
     with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
         deletes = [pb.DeleteRangeRequest(key=b"k%03d" % number, prev_kv=True) for number in range(20)]
         streams = [
-            raw.request("/etcdserverpb.KV/DeleteRange", prefixed(one.SerializeToString())) for one in deletes
+            raw.add("/etcdserverpb.KV/DeleteRange", prefixed(one.SerializeToString())) for one in deletes
         ]
+        raw.flush()  # in one write, because a request that arrives after the first answers would be deferred
         wait_until(lambda: not client.range(b"k", b"k007", count_only=True).count, "a full window")
         responses = [pb.DeleteRangeResponse.FromString(message_of(raw, one)) for one in streams]
     assert [one.prev_kvs[0].value for one in responses] == values
