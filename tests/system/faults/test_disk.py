@@ -329,6 +329,8 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Member:
     original.start()
     Acknowledged().write(original, 40)
     original.kill()  # the log must end with entries, not with those of a clean stop
+    # Nor may its note say that they were synced, which depends on when the last tick came.
+    update_note(str(database_of(original)), end=LogEnd(), is_final=False)
     return original
 
 
