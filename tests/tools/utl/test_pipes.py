@@ -16,6 +16,7 @@ from tests.support import process
 from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member, clean_environment
+from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = pytest.mark.long
 
@@ -57,14 +58,25 @@ def files(originals, monkeypatch):
     shutil.rmtree("new", ignore_errors=True)
 
 
-def named_pipe(path, content):
-    os.mkfifo(path)
-    threading.Thread(target=path.write_bytes, args=(content,), daemon=True).start()
-    return path
+@pytest.fixture
+def named_pipe(tmp_path):
+    """Return a function that makes a pipe with a writer. The writers end before ``tmp_path`` is deleted."""
+    writers = {}
+
+    def make(path, content):
+        os.mkfifo(path)
+        writers[path] = threading.Thread(target=path.write_bytes, args=(content,), daemon=True)
+        writers[path].start()
+        return path
+
+    yield make
+    for path, writer in writers.items():
+        with path.open("r+b", buffering=0):  # the writer of a pipe that no command has opened waits for this
+            writer.join(WAIT_SECONDS)
 
 
 @pytest.mark.parametrize(("command", "file", "said"), COMMANDS)
-def test_a_named_pipe(command, file, said, files, kvorumutl, tmp_path):
+def test_a_named_pipe(command, file, said, files, kvorumutl, named_pipe, tmp_path):
     done = kvorumutl(*command.format(named_pipe(tmp_path / "pipe", Path(file).read_bytes())).split())
     assert (done.status, said in done.stdout) == (0, True), done
 
@@ -80,7 +92,7 @@ def test_the_pipes_of_a_shell(command, file, said, files):
 
 
 @pytest.mark.parametrize("command", ["create host2", "create-client app", "create-proxy host3", "renew"])
-def test_the_keys_of_the_cas_may_be_pipes(command, originals, kvorumutl, tmp_path):
+def test_the_keys_of_the_cas_may_be_pipes(command, originals, kvorumutl, named_pipe, tmp_path):
     folder = shutil.copytree(originals / "certs", tmp_path / "certs")
     for path in (folder / "ca.key", folder / "peer-ca.key"):
         content = path.read_bytes()
@@ -90,7 +102,7 @@ def test_the_keys_of_the_cas_may_be_pipes(command, originals, kvorumutl, tmp_pat
     assert done.status == 0, done
 
 
-def test_a_pipe_cannot_be_renewed_in_place(files, kvorumutl, tmp_path):
+def test_a_pipe_cannot_be_renewed_in_place(files, kvorumutl, named_pipe, tmp_path):
     pipe = named_pipe(tmp_path / "root.crt", Path("certs/root.crt").read_bytes())
     done = kvorumutl("cert", "renew", pipe, "--certs-dir=certs")
     assert (done.status, "because it is a pipe" in done.stderr) == (1, True)
