@@ -13,6 +13,7 @@ import pytest
 from kvorum import embed
 from kvorum.runtime.helpers import process
 from kvorum.runtime.helpers.child import DATABASE_DAMAGED
+from kvorum.server.checks.log_note import read_note
 from kvorum.server.crashes import explained
 from kvorum.storage.damage import REMEDY
 from kvorum.storage.mvcc.lmdb.files import FileIdentity
@@ -21,6 +22,7 @@ from kvorum.storage.mvcc.store import Store
 from tests.support.client import Client
 from tests.support.clients.etcdctl import Etcdctl
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -50,7 +52,11 @@ def test_a_truncation_ends_the_member_and_its_next_start_says_why(kvorum: Member
 
 def test_a_member_whose_database_is_emptied_under_it_returns_with_its_log(kvorum: Member, connect) -> None:
     client = connect(kvorum)
-    os.truncate(fill(kvorum, client), 0)
+    database = fill(kvorum, client)
+    # A later note would leave a file that is damaged instead of empty.
+    with next(kvorum.data_dir.glob("member/wal/*.wal")).open("rb") as log:
+        wait_until(lambda: not any(os.pread(log.fileno(), PAGE, read_note(str(database)).least.offset)))
+    os.truncate(database, 0)
     with pytest.raises(grpc.RpcError):
         client.get(b"large")
     assert kvorum.wait_exit() != 0
