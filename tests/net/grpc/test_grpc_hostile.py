@@ -21,7 +21,7 @@ from kvorum.runtime.scheduler import SHARES, scheduler_of
 from tests.net.grpc.grpc_kit import SECONDS, RawClient, Running, channel, prefixed, running
 from tests.net.http2.engine_kit import Frame, block, parse_frames
 from tests.support.lanes import one_step_a_turn
-from tests.support.waiting import wait_until
+from tests.support.waiting import NEVER_SECONDS, wait_until
 
 pytestmark = pytest.mark.long
 
@@ -487,13 +487,19 @@ def test_a_shutdown_does_not_reset_a_connection_with_unread_requests(
     """A reset would discard answers that the client has not received yet."""
     monkeypatch.setattr("kvorum.net.grpc.protocol.RECEIVE_PIECE_BYTES", 4096)
     one_step_a_turn(monkeypatch, "input")
-    monkeypatch.setattr("kvorum.net.grpc.keepalive.GOAWAY_SECONDS", 0.2)
+    # The connection must close within its first read, because the server knows of no input between two reads.
+    monkeypatch.setattr("kvorum.net.grpc.keepalive.GOAWAY_SECONDS", 0.0)
+    monkeypatch.setattr("kvorum.net.grpc.read_ahead.OVERDUE_SECONDS", NEVER_SECONDS)
+
+    async def stop_at_the_first_call() -> None:
+        while not any(one.is_used() for one in server.server.connections):  # noqa: ASYNC110 - in that turn
+            await asyncio.sleep(0)
+        scheduler_of(server.loop).input.submit(None, Busy(20).receive_piece)
+        await server.server.stop(SECONDS)
+
     with Bare(server) as bare:
-        server.ask(lambda: scheduler_of(server.loop).input.submit(None, Busy(60).receive_piece))
-        ping = frame(frames.PING, 0, 0, bytes(8))
-        calls = [bare.call(number, "/test.Svc/Sum", bytes(15000)) for number in range(1, 181, 2)]
-        bare.send(b"".join(calls) + ping)
-        stopping = asyncio.run_coroutine_threadsafe(server.server.stop(SECONDS), server.loop)
+        stopping = asyncio.run_coroutine_threadsafe(stop_at_the_first_call(), server.loop)
+        bare.send(b"".join(bare.call(number, "/test.Svc/Sum", bytes(3000)) for number in range(1, 181, 2)))
         while bare.socket.recv(1 << 16):
             pass  # a reset raises ConnectionResetError
         stopping.result(SECONDS)
