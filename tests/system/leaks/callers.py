@@ -43,6 +43,8 @@ class Caller:
     def __init__(self, member):
         self.member, self.called, self.token, self._turn = member, set(), "", 0
         self.client = Client(member.endpoint, SECONDS)
+        self.others = []
+        """The callers of the other members."""
         self._used_at = {}
         self._connections = {port: self._connect(port) for port in (member.client_port, member.peer_port)}
 

@@ -163,6 +163,8 @@ def logins(call):
     call("Put", **KEY, lease=LEASE)
     call("AuthStatus")
     call("AuthDisable")
+    for other in call.caller.others:  # it requires a login until it has applied that
+        _expect(other, 200, "GET /readyz/linearizable_read")
     call.caller.reconnect()
 
 

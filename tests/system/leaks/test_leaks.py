@@ -44,6 +44,8 @@ class Counted:
             _restore(backup, member)
         cluster.restart_all()
         self.callers = [stack.enter_context(closing(Caller(member))) for member in cluster.members]
+        for caller in self.callers:
+            caller.others = [other for other in self.callers if other is not caller]
         self._probes = []
         for member in cluster.members:
             address = "127.0.0.1", int(member.env["KVORUM_TEST_PROBE"])
