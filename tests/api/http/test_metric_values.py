@@ -86,7 +86,9 @@ def test_keys_leases_and_watches(member: Member) -> None:
     wait_values(member, exact, above_zero)
 
 
-def test_maintenance(member: Member) -> None:
+def test_maintenance(start_member) -> None:
+    # Commits are timed in whole milliseconds, and a fast disk needs less than one.
+    member = start_member(process.kvorum(), failpoints="backend_before_sync=sleep(0.01)")
     began = int(time.time())
     wait_values(member, {"etcd_debugging_mvcc_compact_revision": -1})
     with Client(member.endpoint) as client:
