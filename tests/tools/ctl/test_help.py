@@ -76,4 +76,4 @@ def test_https_to_a_plain_port_is_named(program, start_member, kvorumctl):
         (error,) = kvorumctl("--endpoints", endpoint, "--command-timeout=3s", "get", "a").error
         return "connection reset" not in error and error
 
-    assert "use http://" in wait_until(error_unless_reset, "a response", deadline_seconds=300)
+    assert "use http://" in wait_until(error_unless_reset, "a response")
